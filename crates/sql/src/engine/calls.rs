@@ -15,7 +15,7 @@ use datafusion::logical_expr::{
 
 use super::{decimal, types};
 
-pub(super) static ANY: Signature =
+static ANY: Signature =
     Signature { type_signature: TypeSignature::VariadicAny, volatility: Volatility::Immutable, parameter_names: None };
 
 #[derive(Debug, PartialEq, Eq, Hash)]
@@ -28,7 +28,7 @@ pub(super) enum Call {
     Masked,
     /// Marks the argument of a function of texts, which takes a decimal or a time as its text.
     AsText,
-    /// Hides the type of a constant text from the planner, so that it can stand for a time.
+    /// Hides the type of a constant from the planner, so that it can stand for a time or a decimal.
     Untyped,
     /// Gives its argument a name, where no alias can stand.
     Named(String),

@@ -1,26 +1,27 @@
-//! Chooses the types of each expression before DataFusion does, by the rules of `numbers` and `times`.
+//! Chooses the types of each expression before DataFusion does, by the rules of `numbers`, `times` and `functions`.
 
 use std::iter::once;
 use std::sync::Arc;
 
-use datafusion::arrow::datatypes::DataType::{self, Decimal128, Decimal256, Duration, Timestamp, UInt64, Utf8};
+use datafusion::arrow::datatypes::DataType::{self, Duration, Timestamp, UInt64, Utf8};
 use datafusion::arrow::datatypes::{Field, TimeUnit};
 use datafusion::common::tree_node::{Transformed, TransformedResult, TreeNode, TreeNodeRecursion, TreeNodeRewriter};
-use datafusion::common::{DFSchema, ScalarValue, plan_err};
+use datafusion::common::{DFSchema, ScalarValue};
 use datafusion::config::ConfigOptions;
 use datafusion::error::Result;
 use datafusion::functions::string::expr_fn::lower;
-use datafusion::logical_expr::expr::ScalarFunction;
+use datafusion::logical_expr::expr::{InSubquery, SetComparison};
 use datafusion::logical_expr::{
-    BinaryExpr, Cast, Expr, ExprSchemable, LogicalPlan, LogicalPlanBuilder, Operator, Projection, ScalarUDF, TryCast,
-    Union, cast, lit, try_cast, when,
+    BinaryExpr, Cast, Expr, ExprSchemable, LogicalPlan, LogicalPlanBuilder, Operator, Projection, TryCast, Union, cast,
+    lit, try_cast,
 };
 use datafusion::optimizer::AnalyzerRule;
 use datafusion::optimizer::analyzer::type_coercion::TypeCoercionRewriter;
 
-use super::calls::{Call, convert};
+use super::calls::Call;
+use super::functions::{aggregate, exact_cast, function, text_of};
 use super::scope::{self, Scope};
-use super::{Dialect, decimal, guards, numbers, times, types};
+use super::{Dialect, numbers, times, types};
 
 #[derive(Debug)]
 pub(super) struct ChooseTypes(pub(super) Dialect);
@@ -112,6 +113,13 @@ impl Chooser {
             whole.transform_up(|part| Ok(exact_cast(part, &scope))).data()
         });
         match new? {
+            LogicalPlan::Join(mut join) => {
+                let scopes = [&join.left, &join.right].map(|side| Scope::over(vec![side]));
+                for (left, right) in &mut join.on {
+                    self.unify(vec![(left, &scopes[0]), (right, &scopes[1])], Use::Compared);
+                }
+                LogicalPlan::Join(join).recompute_schema()
+            }
             LogicalPlan::Values(rows)
                 if rows.values.iter().any(|row| {
                     row.iter()
@@ -137,14 +145,8 @@ impl Chooser {
         for at in 0..union.schema.fields().len() {
             self.unify(Vec::from_iter(rows.iter_mut().map(|row| &mut row[at]).zip(&scopes)), Use::Chosen);
         }
-        let mut inputs = union.inputs.clone();
-        for ((input, row), scope) in
-            inputs.iter_mut().zip(rows).zip(&scopes).filter(|((input, row), _)| *row != scope::columns(input))
-        {
-            let named = row.into_iter().zip(input.schema().columns());
-            let named = named.map(|(value, old)| exact_cast(value, scope).data.alias_qualified(old.relation, old.name));
-            *input = Arc::new(LogicalPlan::Projection(Projection::try_new(named.collect(), input.clone())?));
-        }
+        let inputs =
+            union.inputs.iter().zip(rows).map(|(input, row)| with_columns(input, row)).collect::<Result<_>>()?;
         TypeCoercionRewriter::coerce_union(Union::try_new_with_loose_types(inputs)?)
     }
 
@@ -183,6 +185,12 @@ impl Chooser {
             },
             Expr::Negative(operand) if scope.type_of(operand).is_unsigned_integer() => {
                 return Ok(Call::Signed(Operator::Minus).on([lit(0), take(operand)]));
+            }
+            Expr::InSubquery(InSubquery { expr, subquery, .. })
+            | Expr::SetComparison(SetComparison { expr, subquery, .. }) => {
+                let mut row = scope::columns(&subquery.subquery);
+                self.unify(vec![(expr, scope), (&mut row[0], &Scope::over(vec![&subquery.subquery]))], Use::Compared);
+                subquery.subquery = with_columns(&subquery.subquery, row)?;
             }
             Expr::Between(range) => unify(vec![&mut range.expr, &mut range.low, &mut range.high], Use::Compared),
             Expr::InList(test) => unify(once(&mut *test.expr).chain(&mut test.list).collect(), Use::Compared),
@@ -265,6 +273,16 @@ impl Chooser {
     }
 }
 
+/// Replaces the values of a node's columns.
+fn with_columns(node: &Arc<LogicalPlan>, values: Vec<Expr>) -> Result<Arc<LogicalPlan>> {
+    if values == scope::columns(node) {
+        return Ok(node.clone());
+    }
+    let (scope, named) = (Scope::over(vec![node]), values.into_iter().zip(node.schema().columns()));
+    let named = named.map(|(value, old)| exact_cast(value, &scope).data.alias_qualified(old.relation, old.name));
+    Ok(Arc::new(LogicalPlan::Projection(Projection::try_new(named.collect(), node.clone())?)))
+}
+
 /// Returns the value that a condition looks for in a list.
 fn listed(condition: &Expr) -> Option<&Expr> {
     match condition {
@@ -274,89 +292,11 @@ fn listed(condition: &Expr) -> Option<&Expr> {
     }
 }
 
-fn text_of(constant: &Expr) -> Option<&str> {
-    constant.as_literal()?.try_as_str()?
-}
-
 fn like_uuid(value: Expr, scope: &Scope<'_>) -> Expr {
     match (text_of(&value).map(uuid::Uuid::try_parse), scope.type_of(&value)) {
         (Some(Ok(id)), _) => lit(id.to_string()),
         (_, of) if of.is_string() => lower(value),
         (_, of) if of.is_binary() => Call::Convert(types::uuid("")).on([value]),
         _ => value,
-    }
-}
-
-/// Returns what replaces a call.
-fn function(call: &ScalarFunction, scope: &Scope<'_>, counts_nanoseconds: bool) -> Result<Option<Expr>> {
-    let is_decimal = |number| scope.type_of(number).is_decimal();
-    Ok(match (call.name(), &call.args[..]) {
-        // DataFusion takes the scale of the result from a constant, but not from one that it has yet to cast or to compute.
-        ("round", [number, places]) if is_decimal(number) && !places.any_column_refs() => {
-            let places = guards::simplified(cast(places.clone(), DataType::Int32), &scope.schema)?;
-            Some(call.func.call(vec![number.clone(), places]))
-        }
-        ("trunc", [number]) if is_decimal(number) => numbers::truncated(number, 0, scope),
-        ("trunc", [number, Expr::Literal(ScalarValue::Int64(Some(places)), _)]) if is_decimal(number) => {
-            numbers::truncated(number, *places, scope)
-        }
-        ("get_field", [whole, path @ ..]) if path.len() > 1 || whole.nullable(&scope.schema)? => {
-            Some(call.func.call([&[Call::Masked.on([whole.clone()])], path].concat()))
-        }
-        ("date_trunc", [unit, time]) => {
-            let time = match scope.type_of(time) {
-                DataType::Date32 if !counts_nanoseconds => cast(time.clone(), types::LOCAL),
-                Timestamp(TimeUnit::Microsecond, _) => time.clone(),
-                _ => return Ok(None),
-            };
-            Some(ScalarUDF::from(times::Truncate).call(vec![unit.clone(), time]))
-        }
-        ("to_char", [time, pattern]) if !matches!(scope.type_of(time), Duration(_)) => match text_of(pattern) {
-            Some(pattern) if !pattern.contains('%') => {
-                return plan_err!(
-                    "`to_char` would return '{pattern}' for every time. Write a pattern such as '%Y-%m-%d %H:%M:%S'"
-                );
-            }
-            _ => None,
-        },
-        _ => None,
-    })
-}
-
-fn aggregate(name: &str, arguments: &mut [Expr], filter: Option<&Expr>, scope: &Scope<'_>) -> Result<()> {
-    for argument in arguments {
-        if ["sum", "avg"].contains(&name) && scope.type_of(argument).is_null() {
-            *argument = cast(std::mem::take(argument), DataType::Int64);
-        }
-        // DataFusion's sum wraps around, but these digits leave room for 10^10 rows.
-        if let ("sum" | "avg", Decimal256(digits, places)) = (name, scope.type_of(argument))
-            && digits > decimal::DIGITS
-        {
-            *argument = cast(std::mem::take(argument), Decimal256(decimal::DIGITS, places));
-        }
-        if let Some(filter) = filter.filter(|_| argument.any_column_refs() && guards::can_fail(argument, &scope.schema))
-        {
-            *argument = when(filter.clone(), std::mem::take(argument)).end()?;
-        }
-    }
-    Ok(())
-}
-
-/// Replaces the casts that Arrow computes inexactly, and those that round, which the optimizer would drop from a comparison.
-fn exact_cast(expression: Expr, scope: &Scope<'_>) -> Transformed<Expr> {
-    let (Expr::Cast(Cast { expr, field }) | Expr::TryCast(TryCast { expr, field })) = &expression else {
-        return Transformed::no(expression);
-    };
-    let is_replaced = match (scope.type_of(expr), field.data_type()) {
-        (Decimal256(..), to) => to.is_string() || to.is_floating(),
-        _ if matches!(expression, Expr::TryCast(_)) => false,
-        (Decimal128(_, places), Decimal128(_, kept)) => *kept < places,
-        (Decimal128(_, 1..), to) => to.is_integer(),
-        _ => false,
-    };
-    if is_replaced {
-        Transformed::yes(convert((**expr).clone(), field.data_type().clone()))
-    } else {
-        Transformed::no(expression)
     }
 }

@@ -4,7 +4,7 @@
 //! `and` or `or` fails only for a row that no other term decides.
 
 use std::collections::VecDeque;
-use std::sync::Arc;
+use std::sync::{Arc, LazyLock};
 
 use datafusion::arrow::array::{Array, AsArray, BooleanArray, RecordBatch};
 use datafusion::arrow::compute::{and_kleene, not, or_kleene, prep_null_mask_filter};
@@ -14,15 +14,14 @@ use datafusion::common::tree_node::{Transformed, TransformedResult, TreeNode, Tr
 use datafusion::error::Result;
 use datafusion::logical_expr::execution_props::ExecutionProps;
 use datafusion::logical_expr::simplify::SimplifyContext;
-use datafusion::logical_expr::utils::{conjunction, split_binary_owned, split_conjunction};
+use datafusion::logical_expr::utils::{split_binary_owned, split_conjunction};
 use datafusion::logical_expr::{
     BinaryExpr, ColumnarValue, Expr, ExprSchemable, LogicalPlan, Operator, ReturnFieldArgs, ScalarFunctionArgs,
-    ScalarUDF, ScalarUDFImpl, Signature, ident, lit,
+    ScalarUDF, ScalarUDFImpl, Signature, Volatility, ident, lit,
 };
 use datafusion::optimizer::simplify_expressions::ExprSimplifier;
 use datafusion::physical_expr::{PhysicalExpr, create_physical_expr};
 
-use super::calls;
 use super::scope::{self, Scope};
 
 /// Common functions that need no guard. Leaving one out only costs time.
@@ -70,12 +69,17 @@ pub(super) fn guard(node: LogicalPlan) -> Result<LogicalPlan> {
     let schema = Scope::of(&node).schema;
     match node {
         LogicalPlan::TableScan(_) => Ok(node),
-        LogicalPlan::Filter(_) => scope::replace(node, |old| {
-            let new = guarded(old.clone(), &schema, true)?;
-            // The other terms stay visible, so that a scan of Parquet can skip row groups.
-            let safe = split_conjunction(&old).into_iter().filter(|term| new != old && !can_fail(term, &schema));
-            Ok(conjunction(safe.cloned().chain([new.clone()])).unwrap_or(new))
-        }),
+        LogicalPlan::Filter(mut filter) => {
+            let terms = split_conjunction(&filter.predicate);
+            // These stay visible, so that a scan of Parquet can skip row groups.
+            let safe = Vec::from_iter(terms.iter().copied().filter(|term| !can_fail(term, &schema)).cloned());
+            if safe.len() < terms.len() {
+                filter.predicate = safe
+                    .into_iter()
+                    .rfold(Terms::call(filter.predicate, Operator::And, &schema, true)?, |rest, term| term.and(rest));
+            }
+            Ok(LogicalPlan::Filter(filter))
+        }
         LogicalPlan::Join(mut join) => {
             join.filter = join.filter.map(|filter| guarded(filter, &schema, true)).transpose()?;
             scope::replace(LogicalPlan::Join(join), |key| guarded(key, &schema, false))
@@ -133,7 +137,7 @@ impl Terms {
         // A function needs an argument.
         let mut arguments = vec![lit(true)];
         let mut as_argument = |part: Expr| {
-            if !matches!(part, Expr::Column(_) | Expr::ScalarSubquery(_)) && !part.is_volatile_node() {
+            if !matches!(part, Expr::Column(_) | Expr::ScalarSubquery(_)) {
                 return Ok(Transformed::no(part));
             }
             arguments.push(part);
@@ -196,7 +200,9 @@ impl ScalarUDFImpl for Terms {
     }
 
     fn signature(&self) -> &Signature {
-        &calls::ANY
+        // The physical optimizer moves any other condition, also below a join.
+        static VOLATILE: LazyLock<Signature> = LazyLock::new(|| Signature::variadic_any(Volatility::Volatile));
+        &VOLATILE
     }
 
     fn return_type(&self, _: &[DataType]) -> Result<DataType> {

@@ -11,6 +11,7 @@ pub(crate) mod checks;
 mod coercion;
 mod decimal;
 mod dialect;
+mod functions;
 pub(crate) mod guards;
 mod in_order;
 mod json;

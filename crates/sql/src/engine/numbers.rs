@@ -8,7 +8,7 @@ use datafusion::logical_expr::{BinaryExpr, Expr, Operator, binary_expr, cast, li
 use super::Dialect;
 use super::calls::{Call, convert};
 use super::decimal::{DECIMAL, DIGITS, PLACES};
-use super::scope::Scope;
+use super::scope::{self, Scope};
 
 /// The functions that return one of their arguments.
 pub(super) const CHOICES: [&str; 5] = ["coalesce", "nvl", "nullif", "greatest", "least"];
@@ -62,6 +62,10 @@ fn exact(number: &Expr, scope: &Scope<'_>) -> Option<Expr> {
         Expr::Column(column) => scope
             .comes_from(column, |origin, scope| exact(origin, scope).is_some())
             .then(|| convert(number.clone(), DECIMAL)),
+        Expr::ScalarSubquery(query) => {
+            let (column, scope) = (scope::column(&query.subquery, 0), Scope::over(vec![&query.subquery]));
+            exact(&column.into(), &scope).map(|_| convert(number.clone(), DECIMAL))
+        }
         Expr::Case(case) => {
             let mut case = case.clone();
             for result in case.when_then_expr.iter_mut().map(|(_, then)| then).chain(&mut case.else_expr) {

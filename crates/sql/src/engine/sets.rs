@@ -17,7 +17,9 @@ use super::scope;
 pub(super) fn rewrite(node: LogicalPlan, config: &dyn OptimizerConfig) -> Result<LogicalPlan> {
     match node {
         LogicalPlan::Join(join) if counts_duplicates(&join) => numbered(join, config),
-        LogicalPlan::Filter(_) => scope::replace(node, condition),
+        LogicalPlan::Filter(_) => {
+            scope::replace(node, |whole| condition(whole.transform_up(|part| named(part, config))?.data))
+        }
         _ => Ok(node),
     }
 }
@@ -41,6 +43,15 @@ fn numbered(mut join: Join, config: &dyn OptimizerConfig) -> Result<LogicalPlan>
     let (left, right) = join.on.iter().cloned().unzip();
     join.on.push((number(&mut join.left, left)?, number(&mut join.right, right)?));
     LogicalPlanBuilder::from(LogicalPlan::Join(join).recompute_schema()?).project(columns)?.build()
+}
+
+/// Names the column of an `in`. DataFusion cannot join with a column that is a bare cast.
+fn named(expression: Expr, config: &dyn OptimizerConfig) -> Result<Transformed<Expr>> {
+    let Expr::InSubquery(mut test) = expression else { return Ok(Transformed::no(expression)) };
+    let rows = &mut test.subquery.subquery;
+    let value = Expr::Column(scope::column(rows, 0)).alias(config.alias_generator().next("__value"));
+    *rows = Arc::new(LogicalPlanBuilder::from(rows.clone()).project([value])?.build()?);
+    Ok(Transformed::yes(Expr::InSubquery(test)))
 }
 
 /// Rewrites an expression for which null is as good as false.

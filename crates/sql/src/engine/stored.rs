@@ -135,6 +135,9 @@ fn cast_value(expression: &mut Expr, counts_nanoseconds: bool) -> Option<(&mut E
     let form = match Call::of(expression) {
         Some((Call::AsText, _)) => Some(DataType::Utf8),
         Some((Call::Convert(to), _)) if to.data_type().is_nested() => Some(to.data_type().clone()),
+        _ if matches!(&*expression, Expr::ScalarFunction(call) if call.name() == "array_to_string") => {
+            Some(DataType::List(Field::new("element", DataType::Utf8, false).into()))
+        }
         _ => None,
     };
     match expression {

@@ -17,6 +17,10 @@ use datafusion::sql::sqlparser::ast::{self, BinaryOperator, TimezoneInfo};
 use super::calls::{Call, convert};
 use super::{numbers, times, types};
 
+/// The functions whose constants take their type from the first argument.
+const LIKE_FIRST: [&str; 9] =
+    ["coalesce", "nvl", "ifnull", "nullif", "greatest", "least", "array_has", "array_contains", "array_position"];
+
 static OF_TEXTS: LazyLock<HashSet<String>> = LazyLock::new(|| {
     let functions = [string::functions(), unicode::functions(), regex::functions()].concat();
     let names =
@@ -34,10 +38,15 @@ pub(super) fn prepare(statement: &mut ast::Statement) {
             })
             .for_each(|text| mark(text, &Call::AsText));
         if let ast::Expr::Function(ast::Function { name, args: ast::FunctionArguments::List(list), .. }) = expression
-            && ["coalesce", "nvl", "ifnull"].contains(&&*name.to_string().to_lowercase())
+            && LIKE_FIRST.contains(&&*name.to_string().to_lowercase())
         {
-            let is_text = |value: &&mut ast::Expr| matches!(value, ast::Expr::Value(constant) if matches!(constant.value, ast::Value::SingleQuotedString(_)));
-            arguments(list).skip(1).filter(is_text).for_each(|text| mark(text, &Call::Untyped));
+            let is_search = name.to_string().to_lowercase().starts_with("array_");
+            for value in arguments(list).skip(1) {
+                let ast::Expr::Value(constant) = value else { continue };
+                if is_search || matches!(constant.value, ast::Value::SingleQuotedString(_)) {
+                    mark(value, &Call::Untyped);
+                }
+            }
         }
         if let Some(exact) = long_constant(expression) {
             *expression = exact;

@@ -1,16 +1,18 @@
 //! The units and zones in which times compute.
 
+use std::sync::Arc;
+
 use datafusion::arrow::array::{AsArray, DurationMicrosecondArray};
 use datafusion::arrow::compute::kernels::numeric;
 use datafusion::arrow::datatypes::DataType::{self, Date32, Date64, Duration, Interval, Timestamp};
 use datafusion::arrow::datatypes::TimeUnit::{Microsecond, Nanosecond};
 use datafusion::arrow::datatypes::{Field, TimestampMicrosecondType};
 use datafusion::common::tree_node::{TreeNode, TreeNodeRecursion};
+use datafusion::common::{ScalarValue, exec_err};
 use datafusion::error::Result;
-use datafusion::functions::datetime::date_trunc;
-use datafusion::logical_expr::{ColumnarValue, Expr, ScalarFunctionArgs, ScalarUDFImpl, Signature};
+use datafusion::logical_expr::{ColumnarValue, Expr, ScalarFunctionArgs, ScalarUDF, ScalarUDFImpl, Signature};
 
-use super::calls::{ANY, Call, convert};
+use super::calls::{Call, convert};
 use super::scope::Scope;
 use super::types::{DURATION, UTC};
 
@@ -89,17 +91,22 @@ pub(super) fn unify(values: &mut [(&mut Expr, &Scope<'_>)]) {
     }
 }
 
-/// A `date_trunc` for all years. DataFusion's own computes in nanoseconds.
-#[derive(Debug, PartialEq, Eq, Hash)]
-pub(super) struct Truncate;
+/// The calendar repeats after 400 years.
+const CYCLE_US: i64 = 146_097 * DAY_US;
+const CYCLE_MONTHS: i32 = 4800;
+const DAY_US: i64 = 86_400_000_000;
 
-impl ScalarUDFImpl for Truncate {
+/// A `date_trunc` or `date_bin` for all years. DataFusion computes in nanoseconds, so a far time is moved near 1970 and back.
+#[derive(Debug, PartialEq, Eq, Hash)]
+pub(super) struct AnyYear(pub(super) Arc<ScalarUDF>);
+
+impl ScalarUDFImpl for AnyYear {
     fn name(&self) -> &str {
-        "date_trunc"
+        self.0.name()
     }
 
     fn signature(&self) -> &Signature {
-        &ANY
+        self.0.signature()
     }
 
     fn return_type(&self, arguments: &[DataType]) -> Result<DataType> {
@@ -107,15 +114,33 @@ impl ScalarUDFImpl for Truncate {
     }
 
     fn invoke_with_args(&self, mut call: ScalarFunctionArgs) -> Result<ColumnarValue> {
-        /// The calendar repeats after 400 years.
-        const CYCLE_US: i64 = 146_097 * 86_400_000_000;
         let (rows, times) = (call.number_rows, call.args[1].to_array(call.number_rows)?);
-        let cycles = |time: i64| time.saturating_add(CYCLE_US / 2).div_euclid(CYCLE_US).saturating_mul(CYCLE_US);
-        let shift: DurationMicrosecondArray = times.as_primitive::<TimestampMicrosecondType>().unary(cycles);
-        if shift.values().iter().all(|shift| *shift == 0) {
-            return date_trunc().invoke_with_args(call);
-        }
+        let counts = times.as_primitive_opt::<TimestampMicrosecondType>();
+        let Some(counts) =
+            counts.filter(|counts| counts.iter().flatten().any(|time| !(-CYCLE_US / 2..CYCLE_US / 2).contains(&time)))
+        else {
+            return self.0.invoke_with_args(call);
+        };
+        let Some(period) = period(&call.args[0]) else {
+            return exec_err!("`date_bin` with this interval needs a time from 1771 to 2169. Use date_trunc");
+        };
+        let shift: DurationMicrosecondArray =
+            counts.unary(|time| time.saturating_add(period / 2).div_euclid(period).saturating_mul(period));
         call.args[1] = numeric::sub(&times, &shift)?.into();
-        Ok(numeric::add(&date_trunc().invoke_with_args(call)?.into_array(rows)?, &shift)?.into())
+        Ok(numeric::add(&self.0.invoke_with_args(call)?.into_array(rows)?, &shift)?.into())
+    }
+}
+
+/// Returns a number of microseconds after which the bins of a size repeat.
+fn period(size: &ColumnarValue) -> Option<i64> {
+    match size {
+        ColumnarValue::Scalar(ScalarValue::IntervalMonthDayNano(Some(size))) if size.months > 0 => {
+            (CYCLE_MONTHS % size.months == 0).then_some(CYCLE_US)
+        }
+        ColumnarValue::Scalar(ScalarValue::IntervalMonthDayNano(Some(size))) if size.nanoseconds % 1000 == 0 => {
+            let size = i64::from(size.days).checked_mul(DAY_US)?.checked_add(size.nanoseconds / 1000)?;
+            (1..CYCLE_US).contains(&size).then(|| CYCLE_US - CYCLE_US % size)
+        }
+        _ => size.data_type().is_string().then_some(CYCLE_US),
     }
 }

@@ -9,6 +9,7 @@ mod cluster;
 mod data_sets;
 mod directories;
 mod files;
+mod generated;
 mod json;
 mod nexmark;
 mod programs;

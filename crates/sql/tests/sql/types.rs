@@ -143,6 +143,9 @@ fn queries_for_the_stored_forms_keep_their_results() {
         min(took['secs'] + took.nanos) => 77000
         coalesce(terms.ends, 'never') => 9999-12-31T23:59:59 never never
         coalesce(terms.rates[2], '0') => 0 0 10
+        terms.fees['2026-01-01'] => - - 1.50
+        where terms.fees['2026-01-01'] > 1 and array_has(terms.rates, '10.0') => 1100
+        max(split_part(array_to_string(terms.rates, ','), ',', 2)) => 10.0
         where id = x'0000000000000000000000000000044c' => 1100
         min(1.0 / (tip + 2)) => 0.3333333333333333",
     );
@@ -168,6 +171,15 @@ fn money_stays_exact() {
         min(price + 12345678901234567.21) => 12345678901234569.71
         min(trunc(price - 2.21, 2)) => 0.29
         min(floor(price) + ceil(price) + abs(-price) + price % 2) => 8
+        where price + 0.1 in (select 9.6) or price + 0.1 = (select 2.6) => 1100 1300
+        where price + 0.1 = any (select 9.6) => 1100
+        select cents from (select cents, price + 0.1 p from batch) a join (select 9.6 p) b using (p) => 1100
+        where array_has([price + 0.1], 9.6) => 1100
+        min(round(price * (select 1.19), 2)) => 2.98
+        lag(price, 1, 0.1) over (order by sold) => 0.1 100 9.5
+        count(*) over (order by price range 8 preceding) => 1 1 2
+        sum(distinct price) => 112
+        approx_distinct(price) + approx_distinct(sold) + approx_distinct(id) => 9
         median(price) => 9.5
         round(stddev(price)) => 54.0
         max(power(price, 2) + sqrt(price)) => 10010.0
@@ -192,6 +204,14 @@ fn times_keep_their_zones_and_reach_the_year_9999() {
         select t from (values (timestamp '9999-12-31')) v(t) => 9999-12-31T00:00:00
         max(date_trunc('month', terms.ends)) => 9999-12-01T00:00:00
         max(date_trunc('year', cast(terms.ends as date))) => 9999-01-01T00:00:00
+        max(date_bin(interval '1 day', terms.ends)) => 9999-12-31T00:00:00
+        max(date_bin(interval '5 days', terms.ends, '1970-01-02')) => 9999-12-31T00:00:00
+        max(date_bin(interval '3 months', terms.ends)) => 9999-10-01T00:00:00
+        max(extract(year from terms.ends - interval '1 month')) => 9999
+        count(*) over (order by sold range interval '1 hour' preceding) => 1 1 2
+        where sold in (select to_timestamp_seconds(1772352000)) => 1100
+        max(nullif(terms.ends, '9999-12-31 23:59:59')) => -
+        max(greatest(sold, '2027-01-01')) => 2027-01-01T00:00:00Z
         max(date_bin(interval '1 hour', sold)) => 2026-03-01T23:00:00Z
         where cast(sold as date) = '2026-03-01' and extract(year from sold) = 2026 => 1100 1200 1300
         extract(epoch from max(sold) - min(sold)) => 55800.0
@@ -257,6 +277,8 @@ fn what_can_fail_sees_only_the_rows_that_reach_it() {
         select cents from (select *, cents / refund r from batch where refund > 0) where r > 1 and r < 20 => 1200
         select a.cents from batch a join batch b on a.id = b.id where b.refund > 0 and a.cents / a.refund > 1 => 1200
         select a.cents from batch a join batch b on a.id = b.id and b.refund > 0 and a.cents / a.refund > 1 => 1200
+        select a.cents from batch a left join batch b on a.id = b.id where a.refund > 0 and a.cents / a.refund > 1 => 1200
+        select a.cents from batch a join batch b on a.id = b.id where a.shop = 'a' and b.refund > 0 and a.cents / a.refund > 1 => 1200
         where id in (select id from batch where refund > 0) and cents / refund > 1 => 1200
         select refund from batch group by refund having max(refund) > 0 and 1000 / refund > 1 => 100
         select sum(cents / refund) filter (where refund > 0) from batch group by shop => 0 12
@@ -277,12 +299,14 @@ fn nulls_and_duplicates_count() {
         select shop from batch except select 'b' => a
         select price from batch except all select price from batch where tip > 0 => 100.00 2.50
         where tip not in (select 5) or shop = 'z' => 1100
+        where tip not in (select cast(refund as int) from batch) => 1100
         where not (tip in (select 5)) => 1100
         where cents not in (select tip from batch) or shop = 'b' => 1300
         where tip not in (select tip from batch where shop = 'z') => 1100 1200 1300
         where (tip in (select 1)) is null => 1200 1300
         where refund not in (select b.tip from batch b where b.cents = batch.cents) => 1100
         where tip <> all (select 5) or shop = 'z' => 1100
+        select count(s.n) from (select case when tip > 0 then named_struct('n', cents) end s from batch) => 1
         where tip not in (5, null) => none
         where not (tip in (1, 2, 3, 4) and tip in (5, 6, 7, 8)) => 1100
         where tip not in (1, 2, 3, 4) or tip not in (5, 6, 7, 8) => 1100
@@ -375,4 +399,20 @@ fn a_name_without_quotes_matches_in_any_case() {
     );
     let sql = "SELECT SHOP AS CARD, SUM(CENTS) AS Cents FROM BATCH GROUP BY SHOP";
     assert_eq!(run::<crate::Order>(sql).unwrap(), crate::orders(&[("a", 2300), ("b", 1300)]));
+}
+
+#[test]
+fn files_of_a_type_have_its_sql_types() {
+    let file = tempfile::NamedTempFile::new().unwrap();
+    std::fs::write(&file, json!(sales()).to_string()).unwrap();
+    let frame =
+        Tables::new().json_as::<Sale>("sales", &file).unwrap().dataframe("select max(price) from sales").unwrap();
+    assert_eq!(frame.to_rdd::<String>(&BatchContext::new()).unwrap().collect().unwrap(), ["100.00"]);
+}
+
+#[test]
+fn a_planned_query_follows_the_rules_of_each_run() {
+    let rdd = BatchContext::new().parallelize(sales(), 1);
+    let planned_by_older_rules = Rules::Second.apply(|| rdd.sql::<String>("select max(price) from batch")).0.unwrap();
+    assert_eq!(planned_by_older_rules.collect().unwrap(), ["100.00"]);
 }

@@ -1,0 +1,124 @@
+//! Corrects calls and casts that DataFusion computes wrongly for some types.
+
+use datafusion::arrow::datatypes::DataType::{self, Decimal128, Decimal256, Duration, Timestamp, Utf8};
+use datafusion::arrow::datatypes::TimeUnit;
+use datafusion::common::tree_node::Transformed;
+use datafusion::common::{ScalarValue, plan_err};
+use datafusion::error::Result;
+use datafusion::logical_expr::expr::ScalarFunction;
+use datafusion::logical_expr::{Cast, Expr, ExprSchemable, ScalarUDF, TryCast, cast, when};
+
+use super::calls::{Call, convert};
+use super::scope::Scope;
+use super::{decimal, guards, numbers, times, types};
+
+pub(super) fn text_of(constant: &Expr) -> Option<&str> {
+    constant.as_literal()?.try_as_str()?
+}
+
+/// Returns what replaces a call.
+pub(super) fn function(call: &ScalarFunction, scope: &Scope<'_>, counts_nanoseconds: bool) -> Result<Option<Expr>> {
+    let is_decimal = |number| scope.type_of(number).is_decimal();
+    Ok(match (call.name(), &call.args[..]) {
+        // DataFusion takes the scale of the result from a constant, but not from one that it has yet to cast or to compute.
+        ("round", [number, places]) if is_decimal(number) && !places.any_column_refs() => {
+            let places = guards::simplified(cast(places.clone(), DataType::Int32), &scope.schema)?;
+            Some(call.func.call(vec![number.clone(), places]))
+        }
+        ("trunc", [number]) if is_decimal(number) => numbers::truncated(number, 0, scope),
+        ("trunc", [number, Expr::Literal(ScalarValue::Int64(Some(places)), _)]) if is_decimal(number) => {
+            numbers::truncated(number, *places, scope)
+        }
+        ("array_has" | "array_position", [list, value]) => match scope.type_of(list) {
+            DataType::List(element) if element.data_type().is_temporal() || numbers::is_wide(element.data_type()) => {
+                let to = if element.data_type().is_decimal() { types::DECIMAL } else { element.data_type().clone() };
+                let list = cast(list.clone(), DataType::new_list(to.clone(), true));
+                Some(call.func.call(vec![list, convert(value.clone(), to)]))
+            }
+            _ => None,
+        },
+        ("get_field", [whole, path @ ..]) => Some(path.iter().try_fold(whole.clone(), |whole, name| {
+            field_arguments(whole, name, scope).map(|pair| call.func.call(pair))
+        })?),
+        ("date_trunc" | "date_bin", [unit, time, origin @ ..]) => {
+            let time = match scope.type_of(time) {
+                DataType::Date32 if !counts_nanoseconds => cast(time.clone(), types::LOCAL),
+                Timestamp(TimeUnit::Microsecond, _) => time.clone(),
+                _ => return Ok(None),
+            };
+            let (Timestamp(_, zone), mut arguments) = (scope.type_of(&time), vec![unit.clone(), time]) else {
+                return Ok(None);
+            };
+            // With an origin of another type, DataFusion would cast the time to nanoseconds.
+            arguments.extend(
+                origin.iter().map(|origin| cast(origin.clone(), Timestamp(TimeUnit::Nanosecond, zone.clone()))),
+            );
+            Some(ScalarUDF::from(times::AnyYear(call.func.clone())).call(arguments))
+        }
+        ("to_char", [time, pattern]) if !matches!(scope.type_of(time), Duration(_)) => match text_of(pattern) {
+            Some(pattern) if !pattern.contains('%') => {
+                return plan_err!(
+                    "`to_char` would return '{pattern}' for every time. Write a pattern such as '%Y-%m-%d %H:%M:%S'"
+                );
+            }
+            _ => None,
+        },
+        _ => None,
+    })
+}
+
+/// Returns the arguments of a `get_field` for a struct that may be missing, or for a map whose keys are no texts.
+fn field_arguments(whole: Expr, name: &Expr, scope: &Scope<'_>) -> Result<Vec<Expr>> {
+    if let DataType::Map(entry, _) = scope.type_of(&whole)
+        && let DataType::Struct(pair) = entry.data_type()
+    {
+        return Ok(vec![whole, guards::simplified(convert(name.clone(), pair[0].data_type().clone()), &scope.schema)?]);
+    }
+    Ok(vec![if whole.nullable(&scope.schema)? { Call::Masked.on([whole]) } else { whole }, name.clone()])
+}
+
+pub(super) fn aggregate(name: &str, arguments: &mut [Expr], filter: Option<&Expr>, scope: &Scope<'_>) -> Result<()> {
+    match (name, &mut *arguments) {
+        ("lag" | "lead", [value, _, default]) if scope.type_of(value).is_decimal() => {
+            *default = guards::simplified(convert(std::mem::take(default), scope.type_of(value)), &scope.schema)?
+        }
+        ("approx_distinct", [value]) if scope.type_of(value).is_decimal() => *value = cast(std::mem::take(value), Utf8),
+        _ => {}
+    }
+    for argument in arguments {
+        if ["sum", "avg"].contains(&name) && scope.type_of(argument).is_null() {
+            *argument = cast(std::mem::take(argument), DataType::Int64);
+        }
+        // DataFusion's sum wraps around, but these digits leave room for 10^10 rows.
+        if let ("sum" | "avg", Decimal256(digits, places)) = (name, scope.type_of(argument))
+            && digits > decimal::DIGITS
+        {
+            *argument = cast(std::mem::take(argument), Decimal256(decimal::DIGITS, places));
+        }
+        if let Some(filter) = filter.filter(|_| argument.any_column_refs() && guards::can_fail(argument, &scope.schema))
+        {
+            *argument = when(filter.clone(), std::mem::take(argument)).end()?;
+        }
+    }
+    Ok(())
+}
+
+/// Replaces the casts that Arrow computes inexactly, and those that round, which the optimizer would drop from a comparison.
+pub(super) fn exact_cast(expression: Expr, scope: &Scope<'_>) -> Transformed<Expr> {
+    let (Expr::Cast(Cast { expr, field }) | Expr::TryCast(TryCast { expr, field })) = &expression else {
+        return Transformed::no(expression);
+    };
+    let is_replaced = match (scope.type_of(expr), field.data_type()) {
+        (Decimal256(..), to) => to.is_string() || to.is_floating(),
+        _ if matches!(expression, Expr::TryCast(_)) => false,
+        (from, to) if from.is_floating() => *to == types::DECIMAL,
+        (Decimal128(_, places), Decimal128(_, kept)) => *kept < places,
+        (Decimal128(_, 1..), to) => to.is_integer(),
+        _ => false,
+    };
+    if is_replaced {
+        Transformed::yes(convert((**expr).clone(), field.data_type().clone()))
+    } else {
+        Transformed::no(expression)
+    }
+}
