@@ -47,7 +47,9 @@ impl<'g> Stage<'g> {
             .inputs
             .drain(..)
             .map(|(edge, split, gather)| gather.iter().fold(edge.keyed(split), |rows, name| rows.gather(name)));
-        inputs.reduce(DStream::union).expect("a step has an input")
+        let rows = inputs.reduce(DStream::union).expect("a step has an input");
+        rows.graph().accumulates(&self.name);
+        rows
     }
 }
 

@@ -98,6 +98,9 @@ impl RelationPlanner for Planner {
             of: DataType::Timestamp(TimeUnit::Microsecond, zone),
             signature: Signature::any(2, Volatility::Immutable),
         };
+        if bound.slide_ms > Some(bound.size_ms) {
+            return plan_err!("the slide of `hop` is longer than its size. Write hop(TABLE, TIME, SLIDE, SIZE)");
+        }
         let bounds = BOUNDS.map(|name| ScalarUDF::from(bound.clone()).call(vec![time.clone(), lit(name)]).alias(name));
         let kept = table.schema().columns().into_iter().filter(|column| !BOUNDS.contains(&&*column.name));
         let plan = LogicalPlanBuilder::new(table).project(kept.map(Expr::Column).chain(bounds))?.build()?;
