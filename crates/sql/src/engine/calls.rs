@@ -30,6 +30,8 @@ pub(super) enum Call {
     AsText,
     /// Hides the type of a constant from the planner, so that it can stand for a time or a decimal.
     Untyped,
+    /// Marks the argument of a `sum`, which takes a column without a type for integers.
+    AsNumber,
     /// Gives its argument a name, where no alias can stand.
     Named(String),
     /// A product or a quotient of the type [`DECIMAL`](types::DECIMAL).
@@ -53,7 +55,7 @@ impl Call {
         match self {
             Call::Typed(field) => converted(0)
                 .map_err(|error| super::external(super::failed(error).context(format!("column `{}`", field.name())))),
-            Call::Convert(_) | Call::Untyped | Call::AsText | Call::Named(_) => converted(0),
+            Call::Convert(_) | Call::Untyped | Call::AsNumber | Call::AsText | Call::Named(_) => converted(0),
             Call::Masked => types::masked(&arguments[0]),
             Call::TryUuid => {
                 let texts = types::cast(&arguments[0], &DataType::Utf8)?;
@@ -100,6 +102,7 @@ impl ScalarUDFImpl for Call {
             Call::Masked => "masked",
             Call::TryUuid => "try_uuid",
             Call::AsText => "as_text",
+            Call::AsNumber => "as_number",
             Call::Untyped => "untyped",
             Call::Named(_) => "named",
             Call::Decimal(Operator::Multiply) => "decimal_mul",
@@ -136,7 +139,8 @@ impl ScalarUDFImpl for Call {
             (Call::Typed(field) | Call::Convert(field), _) => field.clone(),
             (Call::TryUuid, _) => return Ok(Arc::new(types::uuid(""))),
             (Call::AsText, of) if of.is_temporal() || matches!(of, DataType::Decimal256(..)) => plain(DataType::Utf8),
-            (Call::AsText | Call::Masked | Call::Named(_), of) => plain(of.clone()),
+            (Call::AsNumber, DataType::Null) => plain(DataType::Int64),
+            (Call::AsText | Call::AsNumber | Call::Masked | Call::Named(_), of) => plain(of.clone()),
             (Call::Decimal(_), _) => plain(types::DECIMAL),
             (Call::Untyped, _) => plain(DataType::Null),
             (Call::Signed(_), _) => plain(DataType::Int64),

@@ -157,7 +157,9 @@ impl Chooser {
                 return arithmetic(left.clone(), *operator, right.clone());
             }
             Some((Call::Untyped, [only])) => return Ok(only.clone()),
-            Some((Call::AsText, [only])) => return only.clone().cast_to(&scope.type_of(&expression), &scope.schema),
+            Some((Call::AsText | Call::AsNumber, [only])) => {
+                return only.clone().cast_to(&scope.type_of(&expression), &scope.schema);
+            }
             _ => {}
         }
         let unify =

@@ -86,9 +86,6 @@ pub(super) fn aggregate(name: &str, arguments: &mut [Expr], filter: Option<&Expr
         _ => {}
     }
     for argument in arguments {
-        if ["sum", "avg"].contains(&name) && scope.type_of(argument).is_null() {
-            *argument = cast(std::mem::take(argument), DataType::Int64);
-        }
         // DataFusion's sum wraps around, but these digits leave room for 10^10 rows.
         if let ("sum" | "avg", Decimal256(digits, places)) = (name, scope.type_of(argument))
             && digits > decimal::DIGITS

@@ -10,7 +10,9 @@ use datafusion::common::{Column, DFSchema, TableReference};
 use datafusion::error::Result;
 use datafusion::functions::core::expr_fn::get_field;
 use datafusion::functions::{regex, string, unicode};
-use datafusion::logical_expr::planner::{ExprPlanner, PlannerResult, RawBinaryExpr, RawFieldAccessExpr, TypePlanner};
+use datafusion::logical_expr::planner::{
+    ExprPlanner, PlannerResult, RawAggregateExpr, RawBinaryExpr, RawFieldAccessExpr, TypePlanner,
+};
 use datafusion::logical_expr::{Expr, ExprSchemable, GetFieldAccess, Operator, ScalarUDFImpl};
 use datafusion::sql::sqlparser::ast::{self, BinaryOperator, TimezoneInfo};
 
@@ -158,6 +160,13 @@ impl ExprPlanner for Planner {
             true => PlannerResult::Planned(Call::Decimal(Operator::Multiply).on([raw.left, raw.right])),
             false => PlannerResult::Original(raw),
         })
+    }
+
+    fn plan_aggregate(&self, mut raw: RawAggregateExpr) -> Result<PlannerResult<RawAggregateExpr>> {
+        if let ("sum" | "avg", [Expr::Column(_)]) = (raw.func.name(), &raw.args[..]) {
+            raw.args = vec![Call::AsNumber.on(raw.args)];
+        }
+        Ok(PlannerResult::Original(raw))
     }
 
     fn plan_field_access(

@@ -307,6 +307,7 @@ fn nulls_and_duplicates_count() {
         where refund not in (select b.tip from batch b where b.cents = batch.cents) => 1100
         where tip <> all (select 5) or shop = 'z' => 1100
         select count(s.n) from (select case when tip > 0 then named_struct('n', cents) end s from batch) => 1
+        select sum(n) + avg(n) as x from (select null n from batch) => -
         where tip not in (5, null) => none
         where not (tip in (1, 2, 3, 4) and tip in (5, 6, 7, 8)) => 1100
         where tip not in (1, 2, 3, 4) or tip not in (5, 6, 7, 8) => 1100
