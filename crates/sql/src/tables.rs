@@ -312,6 +312,11 @@ impl<'g> Tables<'g> {
             if let Some(open) = self.openers.get(name)
                 && let ((Ok((older, known)), _), _) =
                     Rules::Second.apply(|| Doubts::default().watch(|| load(&session, name, &open()?)))
+                // Only the edition changes a type, and a replay cannot follow that.
+                && stored::untyped(&older).schema().fields().iter().all(|old| {
+                    let new = stored::untyped(&table).schema();
+                    new.field_with_name(old.name()).ok().is_none_or(|new| new.data_type() == old.data_type())
+                })
                 && (known != identity || older.schema() != table.schema())
             {
                 catalog.older.push((name.clone(), older));

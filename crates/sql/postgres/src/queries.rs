@@ -15,8 +15,9 @@ use datafusion_postgres::pgwire::types::format::FormatOptions;
 use futures::{TryStreamExt, stream};
 use millpond::ErrorKind;
 use millpond_sql::StateTables;
+use millpond_sql::datafusion::arrow::datatypes::{DataType, FieldRef};
 use millpond_sql::datafusion::common::ParamValues;
-use millpond_sql::datafusion::logical_expr::LogicalPlan;
+use millpond_sql::datafusion::logical_expr::{Expr, LogicalPlan, Projection, cast};
 use millpond_sql::datafusion::prelude::SessionContext;
 use millpond_sql::datafusion::sql::sqlparser::ast::Statement;
 use tokio::task::block_in_place;
@@ -47,6 +48,20 @@ fn text(statement: &Statement) -> Option<String> {
     (!is_setting).then_some(sql)
 }
 
+/// Describes long decimals as the text that is sent, because `datafusion-postgres` cannot encode them.
+fn as_sent(plan: LogicalPlan) -> PgWireResult<LogicalPlan> {
+    let is_long = |field: &FieldRef| matches!(field.data_type(), DataType::Decimal256(_, 28..));
+    if !plan.schema().fields().iter().any(is_long) {
+        return Ok(plan);
+    }
+    let columns = plan.schema().iter().map(|(table, field)| match is_long(field) {
+        true => cast(Expr::from((table, field)), DataType::Utf8).alias_qualified(table.cloned(), field.name()),
+        false => Expr::from((table, field)),
+    });
+    let projection = Projection::try_new(columns.collect(), Arc::new(plan));
+    projection.map(LogicalPlan::Projection).map_err(|error| PgWireError::ApiError(error.into()))
+}
+
 impl Queries {
     fn answer(
         &self,
@@ -62,7 +77,8 @@ impl Queries {
     }
 
     fn run(&self, sql: &str, parameters: ParamValues, client: &dyn HookClient) -> PgWireResult<Response> {
-        let mut rows = block_in_place(|| self.0.query_with(sql, parameters)).map_err(to_postgres)?;
+        let mut rows =
+            block_in_place(|| self.0.query_with(sql, parameters)).map_err(to_postgres)?.long_decimals_as_text();
         let options = Arc::new(FormatOptions::from_client_metadata(client.metadata()));
         let fields = Arc::new(arrow_schema_to_pg_fields(&rows.schema(), &FORMAT.get(), Some(options))?);
         let chunks = stream::iter(std::iter::from_fn(move || block_in_place(|| rows.next()))).map_err(to_postgres);
@@ -92,7 +108,7 @@ impl QueryHook for Queries {
         if let Statement::Deallocate { .. } = statement {
             return Some(Ok(LogicalPlan::default()));
         }
-        text(statement).map(|sql| block_in_place(|| self.0.plan(&sql)).map_err(to_postgres))
+        text(statement).map(|sql| block_in_place(|| self.0.plan(&sql)).map_err(to_postgres).and_then(as_sent))
     }
 
     /// Plans again, so that a prepared statement reads the newest checkpoint.

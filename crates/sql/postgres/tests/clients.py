@@ -67,6 +67,11 @@ class Clients(unittest.TestCase):
                 self.assertEqual(rows.fetchall(), [("pear", count)])
             connection.rollback()
 
+    def test_a_long_decimal_arrives_as_text(self):
+        query = "select cast(value as decimal(66, 28)) from counts where key = %s"
+        with psycopg.connect(self.url) as connection:
+            self.assertEqual(connection.execute(query, ["apple"], prepare=True).fetchall(), [("1",)])
+
     def test_the_start_up_queries_of_tools_are_answered(self):
         for tool in ["grafana", "dbeaver", "metabase"]:
             queries, answers = recorded_queries(tool), []

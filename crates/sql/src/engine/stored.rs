@@ -9,7 +9,7 @@ use std::sync::Arc;
 use datafusion::arrow::datatypes::{DataType, Field, FieldRef, Schema, SchemaRef, TimeUnit};
 use datafusion::catalog::{Session, TableProvider};
 use datafusion::common::tree_node::{Transformed, TransformedResult, TreeNode};
-use datafusion::common::{Column, TableReference};
+use datafusion::common::{Column, RecursionUnnestOption, TableReference};
 use datafusion::config::ConfigOptions;
 use datafusion::datasource::{ViewTable, provider_as_source};
 use datafusion::error::Result;
@@ -17,7 +17,7 @@ use datafusion::functions_aggregate::expr_fn::first_value;
 use datafusion::functions_aggregate::first_last::first_value_udaf;
 use datafusion::logical_expr::{
     Aggregate, Cast, Distinct, DistinctOn, Expr, ExprSchemable, LogicalPlan, LogicalPlanBuilder, Projection, TableType,
-    TryCast, Union, Window, ident,
+    TryCast, Union, Unnest, Window, ident,
 };
 use datafusion::optimizer::AnalyzerRule;
 use datafusion::physical_plan::ExecutionPlan;
@@ -249,6 +249,26 @@ impl Finder {
                     .all(|form| *form == forms[0])
                     .then(|| Union::try_new_with_loose_types(inputs))?
                     .map(LogicalPlan::Union)
+            }
+            LogicalPlan::Unnest(unnest) => {
+                let from = unnest.dependency_indices[at];
+                let (input, stored) = self.column(&unnest.input, from)?;
+                let (mut columns, mut options) = (unnest.exec_columns.clone(), unnest.options.clone());
+                let (source, input_column) = (scope::column(&unnest.input, from), Column::from_name(&stored));
+                let mut name = stored;
+                if columns.iter().any(|column| column.name == source.name) {
+                    columns.push(input_column.clone());
+                    // The depth of a list, or the field of a struct.
+                    name += &field.name().replace(&source.name, "");
+                    let own = options.recursions.iter().find(|one| one.output_column.name == *field.name());
+                    let (depth, output_column) = (own.map(|own| own.depth), Column::from_name(&name));
+                    options.recursions.extend(depth.map(|depth| RecursionUnnestOption {
+                        input_column,
+                        output_column,
+                        depth,
+                    }));
+                }
+                return Some((LogicalPlan::Unnest(Unnest::try_new(input.into(), columns, options).ok()?), name));
             }
             LogicalPlan::SubqueryAlias(alias) => {
                 let (input, name) = self.column(&alias.input, at)?;

@@ -15,7 +15,6 @@ use serde::de::DeserializeOwned;
 use crate::engine::{CHUNK_ROWS, failed};
 
 pub(crate) use input::Input;
-#[allow(unused_imports)]
 pub(crate) use input::typed_field;
 pub(crate) use mapping::Mapping;
 

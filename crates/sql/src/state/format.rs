@@ -59,6 +59,7 @@ impl FromStr for Format {
 }
 
 pub(super) fn write(rows: Rows, format: Format, out: &mut (dyn Write + Send)) -> Result<()> {
+    let rows = rows.long_decimals_as_text();
     let (schema, is_exact) = (with_unique_names(&rows.schema()), rows.is_exact);
     match format {
         Format::Table => out.write_all(table(rows)?.as_bytes()).map_err(unwritten)?,

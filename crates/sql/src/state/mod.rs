@@ -1,9 +1,14 @@
 //! [`StateTables`]: read-only SQL over the newest checkpoints of applications.
 //!
-//! `scan` turns an operator into a table. `worker` runs a query on its own thread, `rows` receives the result, and `format`
-//! writes it.
+//! `layouts` lists the tables of an operator, `items` reads their rows, `scan` and `datums` make columns of them, and `catalog`
+//! names them. `worker` runs a query on its own thread, `rows` receives the result, and `format` writes it.
 
+mod catalog;
+mod datums;
 mod format;
+mod items;
+mod layouts;
+mod planning;
 mod rows;
 mod scan;
 mod worker;

@@ -7,11 +7,12 @@ use std::sync::mpsc::{Receiver, RecvTimeoutError};
 use std::time::{Duration, Instant};
 
 use datafusion::arrow::array::RecordBatch;
-use datafusion::arrow::datatypes::SchemaRef;
+use datafusion::arrow::datatypes::{DataType, Field, FieldRef, Schema, SchemaRef};
 use datafusion::logical_expr::LogicalPlan;
 use millpond::{BatchTime, Error, ErrorKind, Result};
 
 use super::format::{self, Format};
+use crate::engine::{failed, types};
 
 /// How often a waiting caller checks for cancellation and for the deadline.
 const POLL_INTERVAL: Duration = Duration::from_millis(20);
@@ -38,7 +39,7 @@ pub(super) struct Inbox {
     pub(super) timeout: Duration,
     pub(super) is_cancelled: Arc<AtomicBool>,
     /// Dropping it stops the worker.
-    pub(super) _interest: tokio::sync::oneshot::Sender<()>,
+    pub(super) _interest: Arc<tokio::sync::oneshot::Sender<()>>,
 }
 
 impl Inbox {
@@ -102,6 +103,20 @@ impl Rows {
         &self.head.opaque_tables
     }
 
+    /// Turns decimals of more than 38 digits with 28 or more places into text, because most readers cannot hold them. Sums and
+    /// products of Rust's decimals have such a type. [`write`](Self::write) always does this.
+    ///
+    /// ```
+    /// fn turnover(tables: &millpond_sql::StateTables) -> millpond::Result<millpond_sql::Rows> {
+    ///     Ok(tables.query("select sum(price) from sales")?.long_decimals_as_text())
+    /// }
+    /// ```
+    #[must_use]
+    pub fn long_decimals_as_text(mut self) -> Self {
+        self.head.schema = Arc::new(Schema::new(Vec::from_iter(self.head.schema.fields().iter().map(shortened))));
+        self
+    }
+
     /// Keeps [`write`](Self::write) from changing the result: CSV does not guard formulas, and a table fails if it would be cut.
     ///
     /// ```
@@ -131,9 +146,28 @@ impl Iterator for Rows {
         match inbox.receive() {
             Ok(Message::Chunk(chunk)) => {
                 self.inbox = Some(inbox);
-                Some(Ok(chunk))
+                Some(converted(chunk, &self.head.schema))
             }
             end => end.err().map(Err),
         }
     }
+}
+
+fn shortened(field: &FieldRef) -> FieldRef {
+    Arc::new(Field::clone(field).with_data_type(match field.data_type() {
+        DataType::Decimal256(_, 28..) => DataType::Utf8,
+        DataType::List(element) => DataType::List(shortened(element)),
+        DataType::Map(entries, is_sorted) => DataType::Map(shortened(entries), *is_sorted),
+        DataType::Struct(fields) => DataType::Struct(fields.iter().map(shortened).collect()),
+        other => other.clone(),
+    }))
+}
+
+fn converted(chunk: RecordBatch, schema: &SchemaRef) -> Result<RecordBatch> {
+    let pairs = chunk.columns().iter().zip(schema.fields());
+    if pairs.clone().all(|(column, field)| column.data_type() == field.data_type()) {
+        return Ok(chunk);
+    }
+    let columns = pairs.map(|(column, field)| types::convert(column, field).map_err(failed)).collect::<Result<_>>()?;
+    RecordBatch::try_new(schema.clone(), columns).map_err(failed)
 }

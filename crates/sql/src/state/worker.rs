@@ -2,10 +2,9 @@
 
 use std::pin::pin;
 use std::sync::mpsc::{self, SyncSender, TrySendError};
-use std::sync::{Arc, Condvar, Mutex, PoisonError};
+use std::sync::{Arc, Condvar, Mutex, PoisonError, Weak};
 use std::time::{Duration, Instant};
 
-use datafusion::catalog::{MemorySchemaProvider, SchemaProvider};
 use datafusion::common::ParamValues;
 use datafusion::common::tree_node::{Transformed, TreeNode};
 use datafusion::physical_plan::coop::CooperativeExec;
@@ -15,10 +14,10 @@ use millpond::inspect::{SavedState, read_state};
 use millpond::{Error, ErrorKind, Result};
 use tokio::sync::oneshot;
 
+use super::catalog::{Catalog, Directory};
 use super::rows::{Head, Inbox, Message, Rows};
-use super::scan::{self, Entries};
-use super::{CATALOG, StateTables};
-use crate::engine::{self, Contents, Table, checks, failed, refused};
+use super::{CATALOG, StateTables, planning};
+use crate::engine::{self, Contents, failed, refused};
 
 const MAX_RUNNING: usize = 4;
 /// How long the worker waits before it offers a chunk to a slow reader again.
@@ -39,6 +38,8 @@ pub(super) struct Slots {
 struct Worker {
     tables: StateTables,
     sender: SyncSender<Result<Message>>,
+    /// Lets work that blocks the thread notice that the caller has given up.
+    interest: Weak<oneshot::Sender<()>>,
 }
 
 impl Drop for Worker {
@@ -52,7 +53,8 @@ pub(super) fn start(tables: &StateTables, sql: &str, job: Job) -> Result<Rows> {
     let deadline = Instant::now() + tables.timeout;
     let (sender, receiver) = mpsc::sync_channel(2);
     let (interest, abandoned) = oneshot::channel();
-    let (worker, sql) = (Worker::new(tables, sender)?, sql.to_owned());
+    let interest = Arc::new(interest);
+    let (worker, sql) = (Worker::new(tables, sender, Arc::downgrade(&interest))?, sql.to_owned());
     let work = move || {
         // Batches come first. Only on Linux does this affect one thread, and those that it starts.
         #[cfg(target_os = "linux")]
@@ -69,7 +71,11 @@ pub(super) fn start(tables: &StateTables, sql: &str, job: Job) -> Result<Rows> {
 
 impl Worker {
     /// Waits for a free slot.
-    fn new(tables: &StateTables, sender: SyncSender<Result<Message>>) -> Result<Self> {
+    fn new(
+        tables: &StateTables,
+        sender: SyncSender<Result<Message>>,
+        interest: Weak<oneshot::Sender<()>>,
+    ) -> Result<Self> {
         let running = tables.slots.running.lock().unwrap_or_else(PoisonError::into_inner);
         let waited = tables.slots.freed.wait_timeout_while(running, tables.timeout, |running| *running >= MAX_RUNNING);
         let (mut running, _) = waited.unwrap_or_else(PoisonError::into_inner);
@@ -80,11 +86,11 @@ impl Worker {
             ));
         }
         *running += 1;
-        Ok(Worker { tables: tables.clone(), sender })
+        Ok(Worker { tables: tables.clone(), sender, interest })
     }
 
     fn run(&self, sql: &str, job: Job, deadline: Instant, abandoned: oneshot::Receiver<()>) -> Result<()> {
-        let states = self.tables.directories.iter().map(|(_, directory)| read_state(directory).map(Arc::new));
+        let states = self.tables.directories.iter().map(|(_, directory)| read_state(directory));
         let states = states.collect::<Result<Vec<_>>>()?;
         let time = states[0].batch();
         let answer = async {
@@ -98,23 +104,28 @@ impl Worker {
         engine::block_on(time, limited).map_err(failed)
     }
 
-    async fn answer(&self, sql: &str, job: Job, states: Vec<Arc<SavedState>>) -> Result<()> {
-        let opaque_tables = self.update_catalog(&states)?;
+    async fn answer(&self, sql: &str, job: Job, states: Vec<SavedState>) -> Result<()> {
         let as_of = states.iter().map(|state| state.batch()).collect();
+        let catalog = self.enter(states)?;
+        let opaque_tables = catalog.opaque_tables();
         let session = self.tables.session.state();
-        let plan = checks::plan_ad_hoc(&session, sql).await.map_err(refused)?;
+        let plan = planning::plan(&session, sql).await.map_err(refused)?;
         let Job::Run(parameters) = job else {
+            let plan = planning::described(plan, session);
             let head = Head { schema: plan.schema().inner().clone(), plan, as_of, opaque_tables };
             self.send(Ok(Message::Head(Box::new(head)))).await;
             return Ok(());
         };
         let plan = plan.with_param_values(parameters).map_err(refused)?;
+        let session = planning::session_for(&plan, session);
         let operators = session.create_physical_plan(&plan).await.and_then(interruptible).map_err(refused)?;
         // The plan stays here, because the caller's stack may be too small to drop it.
         let head = Head { schema: operators.schema(), plan: Default::default(), as_of, opaque_tables };
         self.send(Ok(Message::Head(Box::new(head)))).await;
 
-        let contents = Contents(Box::new(move |table| scan::stream(states[table.origin].clone(), table.clone())));
+        // `information_schema` needs the catalog after the task is gone.
+        let of_task = catalog.clone();
+        let contents = Contents(Box::new(move |table| of_task.clone().stream(table.clone())));
         let task = engine::task(&session, contents, self.tables.memory_limit_bytes);
         let mut chunks = execute_stream(operators, task).map_err(failed)?;
         while let Some(chunk) = chunks.next().await {
@@ -123,23 +134,16 @@ impl Worker {
         Ok(())
     }
 
-    /// Enters the operators of these checkpoints as tables. Returns those whose types are not known.
-    fn update_catalog(&self, states: &[Arc<SavedState>]) -> Result<Vec<String>> {
-        let catalog =
+    /// Makes these checkpoints the tables of this thread.
+    fn enter(&self, states: Vec<SavedState>) -> Result<Arc<Catalog>> {
+        let schemas =
             self.tables.session.catalog(CATALOG).ok_or_else(|| Error::configuration("the catalog is gone"))?;
-        let mut opaque = Vec::new();
-        for (origin, state) in states.iter().enumerate() {
-            let tables = MemorySchemaProvider::new();
-            let operators = state.operators().iter().chain(state.panes());
-            for name in operators.filter(|operator| !operator.hidden).map(|operator| &operator.name) {
-                let Entries { schema, is_opaque, .. } = Entries::new(state, name)?;
-                opaque.extend(is_opaque.then(|| name.clone()));
-                let table = Table { origin, name: name.clone(), schema, projection: None };
-                tables.register_table(name.clone(), Arc::new(table)).map_err(refused)?;
-            }
-            catalog.register_schema(&self.tables.directories[origin].0, Arc::new(tables)).map_err(refused)?;
+        for (origin, (name, _)) in self.tables.directories.iter().enumerate() {
+            schemas.register_schema(name, Arc::new(Directory(origin))).map_err(refused)?;
         }
-        Ok(opaque)
+        let (interest, cancelled) =
+            (self.interest.clone(), || Error::new(ErrorKind::Stopped, "the query was cancelled"));
+        Ok(Catalog::enter(states, move || (interest.strong_count() > 0).then_some(()).ok_or_else(cancelled)))
     }
 
     /// Does not block the thread, so that the deadline also ends a query whose reader has stalled.

@@ -15,6 +15,8 @@ mod nexmark;
 mod programs;
 mod rules;
 mod state;
+mod state_layouts;
+mod state_types;
 mod streams;
 mod tpch;
 mod types;
