@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use datafusion::arrow::array::{ArrayRef, AsArray, Int64Array, StringArray};
+use datafusion::arrow::compute::kernels::numeric;
 use datafusion::arrow::compute::try_binary;
 use datafusion::arrow::datatypes::{DataType, Decimal128Type, Field, FieldRef};
 use datafusion::arrow::error::ArrowError;
@@ -26,6 +27,8 @@ pub(super) enum Call {
     TryUuid,
     /// Makes the fields of a missing struct null, for `get_field`.
     Masked,
+    /// Turns `-0.0` into `0.0`.
+    OneZero,
     /// Marks the argument of a function of texts, which takes a decimal or a time as its text.
     AsText,
     /// Hides the type of a constant from the planner, so that it can stand for a time or a decimal.
@@ -56,6 +59,7 @@ impl Call {
             Call::Typed(field) => converted(0)
                 .map_err(|error| super::external(super::failed(error).context(format!("column `{}`", field.name())))),
             Call::Convert(_) | Call::Untyped | Call::AsNumber | Call::AsText | Call::Named(_) => converted(0),
+            Call::OneZero => Ok(numeric::add(&arguments[0], &ScalarValue::new_zero(result.data_type())?.to_scalar()?)?),
             Call::Masked => types::masked(&arguments[0]),
             Call::TryUuid => {
                 let texts = types::cast(&arguments[0], &DataType::Utf8)?;
@@ -99,6 +103,7 @@ impl ScalarUDFImpl for Call {
         match self {
             Call::Typed(_) => "typed",
             Call::Convert(_) => "convert",
+            Call::OneZero => "one_zero",
             Call::Masked => "masked",
             Call::TryUuid => "try_uuid",
             Call::AsText => "as_text",
@@ -140,7 +145,7 @@ impl ScalarUDFImpl for Call {
             (Call::TryUuid, _) => return Ok(Arc::new(types::uuid(""))),
             (Call::AsText, of) if of.is_temporal() || matches!(of, DataType::Decimal256(..)) => plain(DataType::Utf8),
             (Call::AsNumber, DataType::Null) => plain(DataType::Int64),
-            (Call::AsText | Call::AsNumber | Call::Masked | Call::Named(_), of) => plain(of.clone()),
+            (Call::AsText | Call::AsNumber | Call::Masked | Call::OneZero | Call::Named(_), of) => plain(of.clone()),
             (Call::Decimal(_), _) => plain(types::DECIMAL),
             (Call::Untyped, _) => plain(DataType::Null),
             (Call::Signed(_), _) => plain(DataType::Int64),

@@ -12,8 +12,8 @@ use datafusion::error::Result;
 use datafusion::functions::string::expr_fn::lower;
 use datafusion::logical_expr::expr::{InSubquery, SetComparison};
 use datafusion::logical_expr::{
-    BinaryExpr, Cast, Expr, ExprSchemable, LogicalPlan, LogicalPlanBuilder, Operator, Projection, TryCast, Union, cast,
-    lit, try_cast,
+    BinaryExpr, Cast, Expr, ExprSchemable, LogicalPlan, LogicalPlanBuilder, Operator, TryCast, Union, cast, lit,
+    try_cast,
 };
 use datafusion::optimizer::AnalyzerRule;
 use datafusion::optimizer::analyzer::type_coercion::TypeCoercionRewriter;
@@ -21,7 +21,7 @@ use datafusion::optimizer::analyzer::type_coercion::TypeCoercionRewriter;
 use super::calls::Call;
 use super::functions::{aggregate, exact_cast, function, text_of};
 use super::scope::{self, Scope};
-use super::{Dialect, numbers, times, types};
+use super::{Dialect, keys, numbers, times, types};
 
 #[derive(Debug)]
 pub(super) struct ChooseTypes(pub(super) Dialect);
@@ -110,7 +110,9 @@ impl Chooser {
         };
         let new = scope::replace(new, |whole| {
             let whole = whole.transform_down_up(|part| Ok(numbers::bucket(part, &scope)), choose)?.data;
-            whole.transform_up(|part| Ok(exact_cast(part, &scope))).data()
+            whole
+                .transform_up(|part| keys::of_expression(exact_cast(part, &scope).data, &scope).map(Transformed::yes))
+                .data()
         });
         match new? {
             LogicalPlan::Join(mut join) => {
@@ -118,7 +120,7 @@ impl Chooser {
                 for (left, right) in &mut join.on {
                     self.unify(vec![(left, &scopes[0]), (right, &scopes[1])], Use::Compared);
                 }
-                LogicalPlan::Join(join).recompute_schema()
+                keys::of_node(LogicalPlan::Join(join), &scope)?.recompute_schema()
             }
             LogicalPlan::Values(rows)
                 if rows.values.iter().any(|row| {
@@ -135,7 +137,7 @@ impl Chooser {
                 }
                 LogicalPlanBuilder::values(rows)?.build()
             }
-            new => new.recompute_schema(),
+            new => keys::of_node(new, &scope)?.recompute_schema(),
         }
     }
 
@@ -275,14 +277,9 @@ impl Chooser {
     }
 }
 
-/// Replaces the values of a node's columns.
 fn with_columns(node: &Arc<LogicalPlan>, values: Vec<Expr>) -> Result<Arc<LogicalPlan>> {
-    if values == scope::columns(node) {
-        return Ok(node.clone());
-    }
-    let (scope, named) = (Scope::over(vec![node]), values.into_iter().zip(node.schema().columns()));
-    let named = named.map(|(value, old)| exact_cast(value, &scope).data.alias_qualified(old.relation, old.name));
-    Ok(Arc::new(LogicalPlan::Projection(Projection::try_new(named.collect(), node.clone())?)))
+    let scope = Scope::over(vec![node]);
+    scope::with_columns(node, values.into_iter().map(|value| exact_cast(value, &scope).data).collect())
 }
 
 /// Returns the value that a condition looks for in a list.

@@ -22,11 +22,22 @@ use datafusion::logical_expr::{
 use datafusion::optimizer::simplify_expressions::ExprSimplifier;
 use datafusion::physical_expr::{PhysicalExpr, create_physical_expr};
 
+use super::calls::Call;
 use super::scope::{self, Scope};
 
 /// Common functions that need no guard. Leaving one out only costs time.
-const SAFE: [&str; 9] =
-    ["typed", "masked", "get_field", "lower", "upper", "starts_with", "character_length", "nullif", "batch_time"];
+const SAFE: [&str; 10] = [
+    "typed",
+    "one_zero",
+    "masked",
+    "get_field",
+    "lower",
+    "upper",
+    "starts_with",
+    "character_length",
+    "nullif",
+    "batch_time",
+];
 
 pub(crate) fn can_fail(expression: &Expr, schema: &DFSchema) -> bool {
     let found = expression.exists(|part| {
@@ -82,7 +93,12 @@ pub(super) fn guard(node: LogicalPlan) -> Result<LogicalPlan> {
         }
         LogicalPlan::Join(mut join) => {
             join.filter = join.filter.map(|filter| guarded(filter, &schema, true)).transpose()?;
-            scope::replace(LogicalPlan::Join(join), |key| guarded(key, &schema, false))
+            let keys = join.on.iter_mut().flat_map(|(left, right)| [left, right]);
+            // A computed key becomes a column, and a conversion has the name of its argument.
+            for (number, key) in keys.enumerate().filter(|(_, key)| key.try_as_col().is_none()) {
+                *key = Call::Named(format!("__key_{number}")).on([guarded(std::mem::take(key), &schema, false)?]);
+            }
+            Ok(LogicalPlan::Join(join))
         }
         _ => scope::replace(node, |old| guarded(old, &schema, false)),
     }

@@ -15,6 +15,7 @@ mod functions;
 pub(crate) mod guards;
 mod in_order;
 mod json;
+mod keys;
 mod names;
 mod numbers;
 mod optimizer;

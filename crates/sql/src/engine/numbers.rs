@@ -62,6 +62,9 @@ fn exact(number: &Expr, scope: &Scope<'_>) -> Option<Expr> {
         Expr::Column(column) => scope
             .comes_from(column, |origin, scope| exact(origin, scope).is_some())
             .then(|| convert(number.clone(), DECIMAL)),
+        Expr::ScalarFunction(call) if matches!(Call::of(number), Some((Call::OneZero, _))) => {
+            exact(&call.args[0], scope)
+        }
         Expr::ScalarSubquery(query) => {
             let (column, scope) = (scope::column(&query.subquery, 0), Scope::over(vec![&query.subquery]));
             exact(&column.into(), &scope).map(|_| convert(number.clone(), DECIMAL))

@@ -1,12 +1,14 @@
 //! What the expressions of a node can see, and how they are replaced without a change of their names.
 
+use std::sync::Arc;
+
 use datafusion::arrow::datatypes::DataType;
 use datafusion::common::tree_node::{Transformed, TransformedResult, TreeNode};
 use datafusion::common::{Column, DFSchema};
 use datafusion::error::Result;
 use datafusion::logical_expr::expr_rewriter::NamePreserver;
 use datafusion::logical_expr::utils::merge_schema;
-use datafusion::logical_expr::{Expr, ExprSchemable, LogicalPlan};
+use datafusion::logical_expr::{Expr, ExprSchemable, LogicalPlan, Projection};
 
 use super::calls::Call;
 
@@ -61,6 +63,18 @@ pub(super) fn column(node: &LogicalPlan, at: usize) -> Column {
 
 pub(super) fn columns(node: &LogicalPlan) -> Vec<Expr> {
     node.schema().columns().into_iter().map(Expr::Column).collect()
+}
+
+/// Replaces the values of a node's columns.
+pub(super) fn with_columns(node: &Arc<LogicalPlan>, values: Vec<Expr>) -> Result<Arc<LogicalPlan>> {
+    if values == columns(node) {
+        return Ok(node.clone());
+    }
+    let named = values
+        .into_iter()
+        .zip(node.schema().columns())
+        .map(|(value, old)| value.alias_qualified(old.relation, old.name));
+    Ok(Arc::new(LogicalPlan::Projection(Projection::try_new(named.collect(), node.clone())?)))
 }
 
 /// Replaces each expression of a node. Other nodes refer to them by their names, so these stay.

@@ -111,6 +111,7 @@ fn decimals_times_and_ids_compare_as_values() {
         where sold in (select max(sold) from batch group by shop) => 1200 1300
         where id = '00000000-0000-0000-0000-00000000044C' => 1100
         where id = cast('0000000000000000000000000000044c' as uuid) => 1100
+        select count(*) from batch a join batch b on cast(a.sold as timestamp) = b.sold join batch c on b.id = upper(c.id) => 3
         min(id) => 00000000-0000-0000-0000-00000000044c
         select count(distinct i) from (select id i from batch union all select shop from batch) => 5
         try_cast(shop as uuid) => - - -
@@ -416,4 +417,22 @@ fn a_planned_query_follows_the_rules_of_each_run() {
     let rdd = BatchContext::new().parallelize(sales(), 1);
     let planned_by_older_rules = Rules::Second.apply(|| rdd.sql::<String>("select max(price) from batch")).0.unwrap();
     assert_eq!(planned_by_older_rules.collect().unwrap(), ["100.00"]);
+}
+
+#[test]
+fn both_zeros_are_one_key() {
+    let cases = "count(*) from z group by f => 3
+        count(*) from z group by f, shop having f = 0 and max(tip) > 0 => 2
+        count(*) from (select distinct f from z) => 1
+        count(distinct f) from z => 1
+        count(*) from z where f >= 0 and f in (0, 1) => 3
+        count(*) from z a join z b using (f) => 9
+        count(*) from z where f not in (select 0.0) => 0
+        count(*) from (select f from z except select 0.0) => 0
+        count(*) over (partition by f) as x from z => 3 3 3
+        cents from z order by f desc, cents limit 1 => 1100
+        distinct on (f) cents from z order by f, cents, f => 1100
+        first_value(cents order by sold, sold) as x from z group by shop => 1100 1300";
+    let table = "with z as (select *, (cents - 1150.0) * 0.0 f from batch)";
+    check(&Vec::from_iter(cases.lines().map(|case| format!("{table} select {case}"))).join("\n"));
 }

@@ -1,0 +1,103 @@
+//! Prepares the values by which rows are compared, grouped and sorted. Arrow takes `-0.0` for less than `0.0`, and DataFusion
+//! panics if an aggregate sorts by one value twice.
+
+use std::collections::HashSet;
+use std::sync::Arc;
+
+use datafusion::common::ScalarValue;
+use datafusion::common::tree_node::{Transformed, TransformedResult, TreeNode};
+use datafusion::error::Result;
+use datafusion::logical_expr::expr::{InSubquery, SetComparison};
+use datafusion::logical_expr::{Distinct, Expr, LogicalPlan, SortExpr};
+
+use super::calls::Call;
+use super::scope::{self, Scope};
+
+fn key(value: &mut Expr, scope: &Scope<'_>) {
+    if scope.type_of(value).is_floating() && !matches!(Call::of(value), Some((Call::OneZero, _))) {
+        *value = Call::OneZero.on([std::mem::take(value).unalias()]);
+    }
+}
+
+fn order(sorts: &mut Vec<SortExpr>, scope: &Scope<'_>) {
+    let mut seen = HashSet::new();
+    sorts.retain(|sort| seen.insert(sort.expr.clone()));
+    sorts.iter_mut().for_each(|sort| key(&mut sort.expr, scope));
+}
+
+fn all_columns(node: &mut Arc<LogicalPlan>) -> Result<()> {
+    let (mut values, scope) = (scope::columns(node), Scope::over(vec![node]));
+    values.iter_mut().for_each(|value| key(value, &scope));
+    *node = scope::with_columns(node, values)?;
+    Ok(())
+}
+
+/// A column stays bare where zero cannot matter, so that a scan of Parquet can skip row groups.
+fn is_not_zero(value: &Expr) -> bool {
+    match value {
+        Expr::Cast(cast) => is_not_zero(&cast.expr),
+        Expr::Literal(ScalarValue::Float64(Some(number)), _) => *number != 0.0,
+        Expr::Literal(ScalarValue::Int64(Some(number)), _) => *number != 0,
+        _ => false,
+    }
+}
+
+pub(super) fn of_expression(mut expression: Expr, scope: &Scope<'_>) -> Result<Expr> {
+    match &mut expression {
+        Expr::BinaryExpr(test)
+            if test.op.is_numerical_operators()
+                || test.op.is_logic_operator()
+                || is_not_zero(&test.left)
+                || is_not_zero(&test.right) => {}
+        // DataFusion turns a subquery into a join only by a bare column.
+        Expr::BinaryExpr(test) if test.left.contains_outer() || test.right.contains_outer() => {}
+        Expr::BinaryExpr(_) | Expr::Between(_) | Expr::InList(_) => return operands(expression, scope),
+        Expr::ScalarFunction(call) if call.name() == "nullif" => return operands(expression, scope),
+        Expr::InSubquery(InSubquery { expr, subquery, .. })
+        | Expr::SetComparison(SetComparison { expr, subquery, .. }) => {
+            key(expr, scope);
+            all_columns(&mut subquery.subquery)?;
+        }
+        Expr::AggregateFunction(call) => {
+            call.params.args.iter_mut().filter(|_| call.params.distinct).for_each(|value| key(value, scope));
+            order(&mut call.params.order_by, scope);
+        }
+        Expr::WindowFunction(call) => {
+            call.params.partition_by.iter_mut().for_each(|value| key(value, scope));
+            order(&mut call.params.order_by, scope);
+        }
+        _ => {}
+    }
+    Ok(expression)
+}
+
+fn operands(expression: Expr, scope: &Scope<'_>) -> Result<Expr> {
+    let each = |mut value| {
+        key(&mut value, scope);
+        Ok(Transformed::yes(value))
+    };
+    expression.map_children(each).data()
+}
+
+pub(super) fn of_node(mut node: LogicalPlan, scope: &Scope<'_>) -> Result<LogicalPlan> {
+    match &mut node {
+        LogicalPlan::Aggregate(aggregate) => {
+            for value in aggregate.group_expr.iter_mut().filter(|value| scope.type_of(value).is_floating()) {
+                let (table, name) = value.qualified_name();
+                key(value, scope);
+                *value = std::mem::take(value).alias_qualified(table, name);
+            }
+        }
+        LogicalPlan::Join(join) => {
+            join.on.iter_mut().flat_map(|(left, right)| [left, right]).for_each(|value| key(value, scope))
+        }
+        LogicalPlan::Sort(sort) => order(&mut sort.expr, scope),
+        LogicalPlan::Distinct(Distinct::All(input)) => all_columns(input)?,
+        LogicalPlan::Distinct(Distinct::On(on)) => {
+            on.on_expr.iter_mut().for_each(|value| key(value, scope));
+            on.sort_expr.iter_mut().for_each(|sorts| order(sorts, scope));
+        }
+        _ => {}
+    }
+    Ok(node)
+}
