@@ -104,8 +104,8 @@ sql: setup-prebuilt+postgres ## the tests of crates/sql and of its example for P
 sql-bench: setup-prebuilt ## the time that SQL adds to a batch; builds DataFusion again, optimized
 	$(CARGO) bench $(SQL) --bench group_by
 
-wheel: setup-prebuilt ## the Python package, into target/wheels
-	scripts/wheel --release
+wheel: setup-prebuilt ## the Python package, into target/wheels; FEATURES=sql adds SQL
+	scripts/wheel --release $(if $(FEATURES),--features $(FEATURES))
 
 # The programs are there when `make test` has run.
 python: setup-prebuilt+postgres+objects+files+mqtt ## the tests of the Python package, installed from a wheel; ARGS go to pytest
@@ -243,6 +243,7 @@ advisories: setup-rust ## look for known vulnerabilities of the dependencies; ne
 
 features: setup-prebuilt+jq check-macos ## compile each Cargo feature alone, all crates with the oldest Rust, and for macOS
 	scripts/features
+	$(CARGO) check --locked --manifest-path crates/python/Cargo.toml --target-dir "$${CARGO_TARGET_DIR:-target}"
 	scripts/oldest-rust
 
 check-macos: setup-macos ## compile the build without C for macOS; links and runs nothing

@@ -1,6 +1,6 @@
 """The build backend for `pip install`. It runs scripts/wheel, so that pip gets the same wheel as `make wheel`.
 
-`--config-settings profile=dev` builds without optimization. `features=...` goes to Cargo.
+`--config-settings profile=dev` builds without optimization. `features=sql` adds SQL.
 """
 
 import os

@@ -1,5 +1,6 @@
-"""Collects the licences of all that the wheel contains into crates/python/licenses."""
+"""Collects the licences of all that the wheel contains into crates/python/licenses. Takes the arguments of `maturin build`."""
 
+import argparse
 import json
 import os
 import re
@@ -15,18 +16,30 @@ ROOT = HERE.parents[2]
 NOTICE = re.compile(r"(licen[cs]e|copying|copyright|notice|unlicense)(?!.*\.(rs|py|sh|toml)$)", re.IGNORECASE)
 # These C libraries offer the GPL as an alternative, which the wheel does not take.
 NOT_TAKEN = re.compile(r"(rocksdb|zstd)/COPYING$|COPYING\.A?GPL")
+# A crate that lacks the licence of its repository, and one from the same repository that has it.
+SAME_NOTICE = {"alloc-stdlib": "alloc-no-stdlib"}
 
 
 def output(*command: str) -> str:
     return subprocess.check_output(command, cwd=HERE.parent, text=True)
 
 
+def features() -> list[str]:
+    """Returns the options that choose the wheel's features."""
+    parser = argparse.ArgumentParser(add_help=False, allow_abbrev=False)
+    parser.add_argument("--features", "-F", action="append", default=[])
+    parser.add_argument("--all-features", action="store_true")
+    asked, _ = parser.parse_known_args()
+    return ["--all-features"] if asked.all_features else [f"--features={names}" for names in asked.features]
+
+
 def crates() -> list[dict[str, Any]]:
     """Returns the crates of others in the native module. Those that only build it are left out."""
     target = os.environ.get("CARGO_BUILD_TARGET") or output("rustc", "--print", "host-tuple").strip()
-    tree = output("cargo", "tree", "--locked", "--edges=normal,no-proc-macro", "--prefix=none", f"--target={target}")
+    options = ["--locked", *features()]
+    tree = output("cargo", "tree", *options, "--edges=normal,no-proc-macro", "--prefix=none", f"--target={target}")
     linked = {tuple(line.split()[:2]) for line in tree.splitlines()}
-    known = json.loads(output("cargo", "metadata", "--locked", "--format-version=1", f"--filter-platform={target}"))["packages"]
+    known = json.loads(output("cargo", "metadata", *options, "--format-version=1", f"--filter-platform={target}"))["packages"]
     return [crate for crate in known if crate["source"] and (crate["name"], f"v{crate['version']}") in linked]
 
 
@@ -49,8 +62,9 @@ def texts_of(crate: dict[str, Any]) -> list[str]:
 
 def main() -> None:
     owners: dict[str, set[str]] = defaultdict(set)
-    for crate in crates():
-        for text in texts_of(crate):
+    linked = crates()
+    for crate in linked:
+        for text in texts_of(next((other for other in linked if other["name"] == SAME_NOTICE.get(crate["name"])), crate)):
             owners[text.strip()].add(f"{crate['name']} {crate['version']} ({crate['license']})")
     out = HERE.parent / "licenses"
     out.mkdir(exist_ok=True)

@@ -76,7 +76,7 @@ fn to_stream(batch: &RecordBatch) -> Result<Vec<u8>, ArrowError> {
     writer.into_inner()
 }
 
-fn program(message: impl ToString) -> Error {
+pub(crate) fn program(message: impl ToString) -> Error {
     Error::new(ErrorKind::Program, message.to_string())
 }
 
@@ -280,6 +280,13 @@ impl Rows {
             writer.finish()
         }));
     }
+}
+
+/// Returns the values of a column of booleans, numbers, texts or bytes.
+#[cfg(feature = "sql")]
+pub(crate) fn plain_values(array: &ArrayRef) -> Result<Vec<Datum>> {
+    let column = Column::of(array)?;
+    Ok((0..array.len()).map(|row| column.token(row).into()).collect())
 }
 
 impl Column {

@@ -72,7 +72,7 @@ fn with_options(source: &Arguments<'_>) -> Result<FileSource> {
     })
 }
 
-fn csv(source: &Arguments<'_>) -> Result<Csv> {
+pub(crate) fn csv(source: &Arguments<'_>) -> Result<Csv> {
     let mut csv = source.set(Csv::new(), "separator", |csv, separator: char| csv.separator(separator as u8))?;
     csv = source.set(csv, "decimal_mark", |csv, mark: String| {
         csv.decimal_mark(if mark == "comma" { DecimalMark::Comma } else { DecimalMark::Point })

@@ -100,6 +100,8 @@ pub(crate) fn describe(graph: &Graph<'_>, nodes: &[Py<PyDict>], is_test: bool) -
                 operator @ ("to_table" | "join_tables" | "table_updates" | "mirrored" | "join_table") => {
                     Some(tables::apply(operator, &node, &mut streams)?)
                 }
+                #[cfg(feature = "sql")]
+                "sql" => Some(crate::sql::apply(&node, &mut streams)?),
                 "discard" => {
                     discard(streams.take(&node, "input")?);
                     None

@@ -62,8 +62,8 @@ fn table<F>(sink: TableSink<Datum, F>, options: &Arguments<'_>) -> Result<TableS
 }
 
 /// `millpond._columns.Field`.
-#[derive(FromPyObject)]
-struct Field(String, String, Vec<Field>);
+#[derive(FromPyObject, IntoPyObject)]
+pub(crate) struct Field(pub(crate) String, pub(crate) String, pub(crate) Vec<Field>);
 
 fn schema(fields: Vec<Field>) -> Result<Vec<(String, FieldType)>> {
     fields.into_iter().map(|Field(name, kind, parts)| Ok((name, field_type(&kind, &schema(parts)?)?))).collect()

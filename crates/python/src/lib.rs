@@ -5,7 +5,7 @@
 //!
 //! - values: `convert` (Python objects), `details`, `keys`, `columns` (Arrow), `documents` (input), `published` (output)
 //! - calling Python: `gil`, `function`, `futures`, `reducer`, `rules`, `doubts`
-//! - the graph: `arguments`, `graph`, `keyed`, `collections`, `events`, `migrations`, `outside`, `tables`
+//! - the graph: `arguments`, `graph`, `keyed`, `collections`, `events`, `migrations`, `outside`, `tables`, `sql`
 //! - sources: `sources`, `files`, `channel`, `kafka_input`, `receivers`, `changes`, `own_sources`
 //! - sinks: `sinks`, `kafka_output`, `lake`, `own_sink`; for both, `connection` and `schemas`
 //! - running it: `context`, `running`, `command`, `state`, `logging`, `testing`
@@ -51,6 +51,8 @@ mod running;
 mod schemas;
 mod sinks;
 mod sources;
+#[cfg(feature = "sql")]
+mod sql;
 mod state;
 mod tables;
 mod testing;
@@ -73,6 +75,8 @@ fn _millpond(module: &Bound<'_, PyModule>) -> PyResult<()> {
     module.add_class::<futures::Subscription>()?;
     module.add_class::<outside::Attempt>()?;
     module.add_class::<sources::Queue>()?;
+    #[cfg(feature = "sql")]
+    module.add_class::<sql::StateTables>()?;
     module.add_class::<state::State>()?;
     module.add_class::<state::Get>()?;
     module.add_class::<testing::Rig>()?;

@@ -35,7 +35,7 @@ impl Running {
         }
     }
 
-    fn one(&self) -> Result<&millpond::Running> {
+    pub(crate) fn one(&self) -> Result<&millpond::Running> {
         match &*self.0 {
             Kind::One(running) => Ok(running),
             Kind::Cluster(_) => {

@@ -22,6 +22,8 @@ pub(crate) fn apply<'g>(operator: &str, node: &Arguments<'_>, streams: &mut Stre
         ("to_table", input) => {
             let (name, may_be_partial) = (node.text("name")?, node.flag("debezium")?);
             let table = match input {
+                // That of a view, which gets its options here.
+                Stream::Table(table) => Rc::into_inner(table).ok_or_else(|| unknown(operator))?,
                 Stream::Keyed(Keyed::Any(pairs)) if node.flag("stamped")? => {
                     pairs.map(stamped).to_table(&name).ranked()
                 }
@@ -58,6 +60,7 @@ pub(crate) fn apply<'g>(operator: &str, node: &Arguments<'_>, streams: &mut Stre
                 });
             }
             let table = node.set_flag(table, "hidden", Table::hidden)?;
+            let table = node.set_flag(table, "served", Table::served)?;
             return Ok(Stream::Table(Rc::new(migrations::add_to_table(table, node)?)));
         }
         ("join_tables", Stream::Table(left)) => {

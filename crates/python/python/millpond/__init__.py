@@ -19,7 +19,7 @@ from millpond.aggregations import Aggregation, count, max, min, sum
 from millpond.calls import Call, CallFailed, Calls
 from millpond.collections import List, Map, SortedMap
 from millpond.connection import KafkaConnection
-from millpond.connectors import FileSink, FileSource, Intake, PostgresSink, Sink, SocketSource, Source
+from millpond.connectors import FileSink, FileSource, FileTable, Intake, PostgresSink, Sink, SocketSource, Source
 from millpond.context import StreamingContext
 from millpond.errors import (
     ConfigurationError,
@@ -50,8 +50,10 @@ from millpond.records import KafkaInput, KafkaOutput
 from millpond.running import Batch, Progress, RaisedDoubt, Running
 from millpond.schemas import Schema, SchemaFormat, SchemaRegistry
 from millpond.state import LiveState
+from millpond.state_tables import StateTables
 from millpond.streams import DStream
 from millpond.tables import Table
+from millpond.views import View
 
 __all__ = [
     "Aggregation",
@@ -74,6 +76,7 @@ __all__ = [
     "Feed",
     "FileSink",
     "FileSource",
+    "FileTable",
     "ForkedError",
     "Grouped",
     "HttpSource",
@@ -118,6 +121,7 @@ __all__ = [
     "SortedMap",
     "Source",
     "State",
+    "StateTables",
     "StoppedError",
     "StreamingContext",
     "Subscription",
@@ -127,6 +131,7 @@ __all__ = [
     "Transaction",
     "TransactionalSink",
     "TransactionalStore",
+    "View",
     "Window",
     "Windowed",
     "__version__",

@@ -3,8 +3,9 @@
 import asyncio
 import builtins
 from collections import Counter
+from collections.abc import Mapping
 from dataclasses import dataclass, field
-from typing import Any
+from typing import Any, NamedTuple
 
 from millpond import _functions, _omitted, _version
 from millpond.aggregations import Aggregation
@@ -12,6 +13,14 @@ from millpond.errors import ConfigurationError
 
 OUTPUTS = ("sink", "for_each_batch", "discard", "publish", "answer")
 KEY_TYPES: dict[type | None, str] = {str: "str", int: "int", bytes: "bytes", object: "any", None: "any"}
+
+
+class RowType(NamedTuple):
+    """The annotations that SQL takes the columns of a stream or a table from."""
+
+    row: Any
+    key: Any = None
+    column_types: Mapping[str, str] = {}
 
 
 @dataclass(eq=False)
@@ -34,6 +43,10 @@ class Node:
     """What such a node also tries on each result."""
     routes: tuple[_omitted.Route, ...] = ()
     """Set if its records can have Debezium's placeholders."""
+    more: "list[Node]" = field(default_factory=list)
+    """The inputs of a query."""
+    row_type: RowType | None = None
+    has_declared_columns: bool = False
 
     def split_unless(self, check: _functions.Function) -> None:
         """If this is the first stream of `split_errors`, sends the records for which `check` raises to the second one."""
@@ -95,7 +108,7 @@ class Plan:
     def compile(self) -> list[dict[str, Any]]:
         """Returns the nodes that lead to an output or to state, with their functions fused."""
         nodes = self._needed()
-        readers = Counter(read for node in nodes for read in (node.input, node.other) if read is not None)
+        readers = Counter(read for node in nodes for read in (node.input, node.other, *node.more) if read is not None)
         numbers: dict[Node, int] = {}
         compiled: list[dict[str, Any]] = []
         fused = {node.input for node in nodes if _fuses_with_input(node, readers)}
@@ -111,7 +124,7 @@ class Plan:
                     arguments["kinds"].insert(0, first.kind())
                 arguments["function"] = _chain(node, [step for step in steps if step is not None])
                 arguments["follows_source"] = node.origin().operator == "source"
-            inputs = {"input": first.input, "other": node.other}
+            inputs = {"input": first.input, "other": node.other} | {f"input_{at}": read for at, read in enumerate(node.more)}
             arguments |= {name: numbers[read] for name, read in inputs.items() if read is not None}
             if node.operator == "answer":
                 arguments["requests"] = numbers[node.arguments["requests"]]
@@ -128,7 +141,7 @@ class Plan:
                 discards.append(Node("discard", input=node))
             elif node not in needed and node.operator not in OUTPUTS:
                 continue
-            needed |= {node, node.input, node.other}
+            needed |= {node, node.input, node.other, *node.more}
         return [node for node in self.nodes if node in needed] + discards
 
 

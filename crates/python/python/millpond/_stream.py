@@ -2,13 +2,15 @@
 
 import base64
 import re
-from collections.abc import Callable
-from typing import Any, NoReturn
+from collections.abc import Callable, Mapping
+from typing import Any, NoReturn, TypeVar
 
 from millpond import _functions, _millpond
-from millpond._plan import Node, Plan
+from millpond._plan import Node, Plan, RowType
 from millpond.connectors import Sink
 from millpond.errors import Failed
+
+_S = TypeVar("_S", bound="Stream")
 
 _KAFKA_LIMIT_BYTES = 1_000_000
 _FROM_PYSPARK = {"foreach_r_d_d": "for_each_batch", "pprint": "print", "save_as_text_files": "sink"}
@@ -35,6 +37,20 @@ class Stream:
 
     def __repr__(self) -> str:
         return f"<{type(self).__name__} of {self._node.arguments.get('name', self._node.operator)}>"
+
+    def with_columns(self: _S, row_type: object, *, key_type: object = None, column_types: Mapping[str, str] | None = None) -> _S:
+        """Declares the columns that SQL sees: a class with annotations, a dict such as `{"id": int}`, or another annotation.
+
+        It is not needed after a source with a type, or after a `map` whose result is annotated. `key_type` gives a `Table` columns for
+        its key. `column_types` are those of a `ParquetSink`, such as `{"sold": "local_timestamp"}`.
+        """
+        node, declared = self._node, RowType(row_type, key_type, dict(column_types or {}))
+        if key_type is not None and node.operator != "to_table":
+            raise TypeError("only a Table has a key_type. For pairs, declare a type such as tuple[str, Order]")
+        if node.has_declared_columns and node.row_type != declared:
+            raise TypeError(f"{self!r} has other columns already. Declare them once, for all of its queries")
+        node.row_type, node.has_declared_columns = declared, True
+        return self
 
     def _step(self, kind: str, function: Callable[[Any], Any], *, can_be_split: bool = True) -> Node:
         """Adds a function of one record. A function of values leaves the keys in the engine."""

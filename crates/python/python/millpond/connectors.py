@@ -162,6 +162,22 @@ class FileSource(Source):
         }
 
 
+class FileTable:
+    """A file or a directory as a table of `DStream.sql`. It is read at each start, and kept in memory.
+
+    All rows determine the types of the columns, and numbers such as 2.50 are decimals. "parquet" also reads a Delta table. `csv` are
+    the settings of a `FileSource` from `separator` to `quotes`.
+    """
+
+    _OF_CSV = "separator header_line columns decimal_mark date_order date_format missing_values short_rows header quotes".split()
+
+    def __init__(self, path: Path, format: Literal["csv", "json", "parquet"], **csv: Any) -> None:
+        one_of("format", format, "csv", "json", "parquet")
+        if unknown := [name for name in csv if format != "csv" or name not in self._OF_CSV]:
+            raise TypeError(f"a FileTable of {format} has no setting {unknown[0]}. Those of csv are {', '.join(self._OF_CSV)}")
+        self._arguments = FileSource(path, format="csv", **csv)._arguments | {"format": format}
+
+
 def one_of(name: str, value: str | None, *choices: str | None) -> str | None:
     if value not in choices:
         raise ValueError(f"{name} must be {' or '.join(map(repr, choices))}, but it is {value!r}")

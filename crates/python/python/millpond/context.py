@@ -11,7 +11,7 @@ import warnings
 from collections.abc import Callable, Sequence
 from concurrent.futures import Future
 from queue import SimpleQueue
-from typing import Any, Literal, TypeVar, overload
+from typing import Any, Literal, TypeVar, get_args, overload
 
 from millpond import (
     _codec,
@@ -29,7 +29,8 @@ from millpond import (
     _version,
     postgres,
 )
-from millpond._plan import Node, Plan
+from millpond._plan import Node, Plan, RowType
+from millpond._stream import Stream
 from millpond._types import Duration, milliseconds
 from millpond.connectors import Path, Settings, Source, as_list, as_texts
 from millpond.errors import ConfigurationError, DeadLetter
@@ -41,6 +42,7 @@ from millpond.postgres import Change, PostgresSource
 from millpond.running import Running
 from millpond.streams import DStream
 from millpond.tables import Table, stamped
+from millpond.views import View
 
 T = TypeVar("T")
 
@@ -200,6 +202,7 @@ class StreamingContext:
         elif has_objects:
             make, stream = _objects.Parser, stream.map(lambda value: (value, f"source {name}"))
         else:
+            node.row_type = _row_type(source, record_type)
             return stream
         parser, node.arguments["doubts"] = _doubts.deferred(make, record_type)
         for warning in parser.warnings:
@@ -210,6 +213,7 @@ class StreamingContext:
         skips = format != "json" and source._arguments["skip_malformed"] and not node.key_type
         kind = "parse_or_skip" if skips else "parse_values" if node.key_type else "parse"
         parsed = stream._step(kind, parser.parse)
+        parsed.row_type = _row_type(source, record_type)
         if isinstance(parser, _typed.Parser) and "debezium" in source._arguments:
             parser.route = _omitted.Route(name, self._settings["allowed"])
             parsed.routes = (parser.route,)
@@ -227,8 +231,11 @@ class StreamingContext:
             if len(source._arguments["tables"]) != 1:
                 raise TypeError("table needs a source of one table. For several, call source(), and then as_table() for each")
             return self.source(name, source, row_type).as_table(f"{name}.table")
+        rows: Table[Any, T]
         if isinstance(source, Channel | Queue):
-            return Table(self.source(name, source), f"{name}.table")
+            rows = Table(self.source(name, source), f"{name}.table")
+            rows._node.row_type = RowType(row_type)
+            return rows
         if not isinstance(source, KafkaSource | Keyed):
             raise TypeError(
                 f"table needs a KafkaSource or a PostgresSource, but it got {source!r}. For other sources, call to_table on their pairs"
@@ -236,10 +243,24 @@ class StreamingContext:
         arguments = {"key_type": str} | source._arguments | {"keep_records_in_log": not self._plan.is_shared}
         records = self.source(name, Keyed(arguments), row_type)
         if "debezium" in arguments:
-            return Table(records, f"{name}.table")
-        rows: Table[Any, T] = Table(records.map(stamped), f"{name}.table")
-        rows._node.arguments["stamped"] = True
+            rows = Table(records, f"{name}.table")
+        else:
+            rows = Table(records.map(stamped), f"{name}.table")
+            rows._node.arguments["stamped"] = True
+        rows._node.row_type = RowType(row_type, arguments["key_type"])
         return rows
+
+    @overload
+    def sql(self, name: str, query: str, row_type: type[T], **inputs: Stream) -> View[T]: ...
+    @overload
+    def sql(self, name: str, query: str, row_type: object = dict, **inputs: Stream) -> View[Any]: ...
+    def sql(self, name: str, query: str, row_type: object = dict, **inputs: Stream) -> View[Any]:
+        """Returns a view: after each batch, it equals its query over all input so far. Checkpoints store its state under `name`.
+
+        `inputs` are streams, streams with event time, and tables, under the names that the query uses. Columns fill the fields of
+        `row_type` by name, and a tuple in order. The start refuses an invalid query, and an edit that does not fit the stored state.
+        """
+        return View(self._plan, name, query, row_type, inputs)
 
     def dead_letters(self, at_most: int = 10) -> DStream[DeadLetter]:
         """Returns the input records that make a batch fail, and lets the batch go on without them. Write them to a sink.
@@ -400,6 +421,15 @@ class StreamingContext:
         finally:
             for number, handler in before.items():
                 signal.signal(number, handler)
+
+
+def _row_type(source: Source, record_type: Any) -> RowType | None:
+    """Returns the type of a source's records, unless they are wrapped or have none."""
+    if isinstance(source, Keyed | PostgresSource | Requests | CoPartitioned):
+        return None
+    if isinstance(source, Channel | Queue | OwnSource) and record_type is str:
+        return next(map(RowType, get_args(getattr(source, "__orig_class__", None))), None)
+    return RowType(record_type)
 
 
 def _abandon(starting: Future[Running]) -> None:

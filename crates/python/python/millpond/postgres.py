@@ -102,11 +102,12 @@ class Parser:
         if set(types) != set(tables):
             raise ValueError(f"the source reads the tables {tables}, but it has types for {list(types)}")
         self._described = ", ".join(describe(types[table]) for table in sorted(types))
+        self._types = types
         self._rows = {table: Rows(one) for table, one in types.items()}
         self.warnings = [warning for rows in self._rows.values() for warning in rows.warnings]
 
     def arguments(self) -> dict[str, Any]:
-        return {"row_types": self._described}
+        return {"row_types": self._described, "table_types": self._types}
 
     def parse(self, record: Any) -> Change[Any]:
         if isinstance(record, Change):  # A test has fed it.

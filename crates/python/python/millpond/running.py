@@ -15,6 +15,7 @@ from millpond._types import Duration, milliseconds
 from millpond.errors import ConfigurationError
 from millpond.state import LiveState
 from millpond.streams import DStream
+from millpond.tables import Table
 
 K = TypeVar("K")
 S = TypeVar("S")
@@ -218,10 +219,10 @@ class Running:
         return Batches(self)
 
     @overload
-    def state(self, operator: DStream[tuple[K, S]]) -> LiveState[K, S]: ...
+    def state(self, operator: DStream[tuple[K, S]] | Table[K, S]) -> LiveState[K, S]: ...
     @overload
     def state(self, operator: DStream[Any] | str) -> LiveState[Any, Any]: ...
-    def state(self, operator: DStream[Any] | str) -> LiveState[Any, Any]:
+    def state(self, operator: DStream[Any] | Table[Any, Any] | str) -> LiveState[Any, Any]:
         """Returns the committed state of an operator, by its name or by the stream that it has returned."""
         _process.enter()
         readable = {node.arguments["name"]: node for node in self._plan.nodes if node.has_state and not node.has_event_time}

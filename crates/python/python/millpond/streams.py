@@ -7,7 +7,7 @@ from collections.abc import Callable, Iterable, Mapping
 from datetime import datetime
 from typing import TYPE_CHECKING, Any, Generic, Literal, TypeVar, overload
 
-from millpond import _batches, _codec, _doubts, _functions, _held, _states, _table_keys, _types, tables
+from millpond import _batches, _codec, _doubts, _functions, _held, _sql, _states, _table_keys, _types, tables
 from millpond._collecting import Collecting
 from millpond._functions import State, checked
 from millpond._outside import Outside
@@ -15,7 +15,7 @@ from millpond._plan import Node, key_type_name, reducer
 from millpond._stream import refuse_attribute
 from millpond._types import Duration, milliseconds
 from millpond.aggregations import Aggregation, Count, count
-from millpond.connectors import Sink
+from millpond.connectors import FileTable, Sink, positive
 from millpond.errors import Failed
 from millpond.models import Deploy, Versioned
 from millpond.postgres import Change
@@ -175,6 +175,35 @@ class DStream(Outside[T], Collecting[T], Generic[T]):
             return results
 
         return self._then("transform", function=of_batch, every_batch=every_batch)
+
+    @overload
+    def sql(
+        self,
+        query: str,
+        row_type: type[U],
+        *,
+        memory_limit_bytes: int | None = None,
+        **tables: DStream[Any] | FileTable | list[Any],
+    ) -> DStream[U]: ...
+    @overload
+    def sql(
+        self,
+        query: str,
+        row_type: object = dict,
+        *,
+        memory_limit_bytes: int | None = None,
+        **tables: DStream[Any] | FileTable | list[Any],
+    ) -> DStream[Any]: ...
+    def sql(
+        self, query: str, row_type: object = dict, *, memory_limit_bytes: int | None = None, **tables: object
+    ) -> DStream[Any]:
+        """Runs a query on each batch, whose records are the table `batch`. For a result over all batches, see `StreamingContext.sql`.
+
+        `tables` are further streams, files, or lists of records. Columns fill the fields of `row_type` by name, and a tuple in order.
+        `memory_limit_bytes` is for the groups, joins, sorts and result of one batch. Default: 512 MiB.
+        """
+        limit = positive("memory_limit_bytes", memory_limit_bytes)
+        return self._of(_sql.on_each_batch(self, query, row_type, tables, memory_limit_bytes=limit))
 
     def union(self, other: DStream[U]) -> DStream[T | U]:
         """Returns the records of both streams."""

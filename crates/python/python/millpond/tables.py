@@ -9,7 +9,7 @@ from typing import TYPE_CHECKING, Any, Generic, Literal, TypeVar
 
 from millpond import _doubts, _mirror, _table_keys
 from millpond._functions import checked
-from millpond._plan import Node
+from millpond._plan import Node, RowType
 from millpond._stream import Stream
 from millpond._types import Duration, epoch_ms, milliseconds
 from millpond.connectors import Sink
@@ -66,7 +66,9 @@ class Table(Stream, Generic[K, R]):
     def filter(self, name: str, function: Callable[[K, R], object]) -> Table[K, R]:
         """Returns a table of the rows for which `function(key, row)` is true. If you change the function, change `name` too."""
         checked(function, "filter")
-        return self._each(name, "a filter", lambda key, row: row if function(key, row) else None)
+        kept = self._each(name, "a filter", lambda key, row: row if function(key, row) else None)
+        kept._node.row_type = self._node.row_type
+        return kept
 
     def map(self, name: str, function: Callable[[K, R], V | None]) -> Table[K, V]:
         """Returns a table with the rows `function(key, row)`, of which None is none. If you change the function, change `name` too."""
@@ -158,6 +160,11 @@ class Table(Stream, Generic[K, R]):
         _table_keys.watch_join(name, self, other, on)
         return both
 
+    def served(self) -> Table[K, R]:
+        """Like `DStream.served`."""
+        self._node.arguments["served"] = True
+        return self
+
     def hidden(self) -> Table[K, R]:
         """Like `DStream.hidden`."""
         self._node.arguments["hidden"] = True
@@ -192,6 +199,8 @@ def of_changes(changes: DStream[Any], name: str, table: str | None) -> Table[Any
     edits = changes._of(changes._step("flat_map", functools.partial(edits_of, table), can_be_split=False))
     rows: Table[Any, Any] = Table(edits, name, of_edits=True)
     rows._node.arguments["in_source"] = table
+    if changes._node.input is first and (annotation := first.arguments.get("table_types", {}).get(table)):
+        rows._node.row_type = RowType(annotation)
     return rows
 
 

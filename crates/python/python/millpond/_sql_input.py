@@ -1,0 +1,133 @@
+"""Finds the columns that SQL sees in the records of a stream or a table."""
+
+import enum
+import typing
+from collections.abc import Mapping
+from datetime import date, datetime, timedelta
+from decimal import Decimal
+from typing import Any
+from uuid import UUID
+
+from millpond import _columns, _millpond, _rows, _types
+from millpond._columns import Field
+from millpond._plan import Node, RowType
+
+_KEEP_RECORDS = ("window", "repartition", "gather", "per_task", "into_stream", "shuffle", "named", "union")
+
+
+def elements_of(annotation: Any) -> tuple[Any, ...]:
+    """Returns the annotations in a tuple of a fixed length."""
+    arguments = typing.get_args(annotation)
+    return arguments if typing.get_origin(annotation) is tuple and ... not in arguments else ()
+
+
+def hints_of(annotation: Any) -> Mapping[str, Any]:
+    return annotation if isinstance(annotation, Mapping) else _columns._public_hints(annotation)
+
+
+class Columns(_columns.Columns):
+    """Those of a Parquet file, but with decimals of any scale, durations, tuples, and the values of enums."""
+
+    def __init__(self, declared: Mapping[str, str]) -> None:
+        self.converted, self.decimals, self.numbered = [], {}, []
+        self._declared, self._outer = dict(declared), []
+        self.columns: list[tuple[str, list[int]]] = []
+        """The name of each column, and the way to it through the structs of a record."""
+
+    def record(self, annotation: Any, way: list[int], name: str, prefix: str | None) -> Field:
+        """Adds the columns of a record. `name` is for a plain value, and `prefix` for the numbered elements of a tuple."""
+        annotation = _types.unwrapped(annotation)
+        if prefix is not None and (elements := elements_of(annotation)):
+            return "", "struct", [self.record(one, [*way, at], f"{prefix}_{at + 1}", None) for at, one in enumerate(elements)]
+        if hints := hints_of(annotation):
+            self.columns += [(field, [*way, at]) for at, field in enumerate(hints)]
+            return "", "struct", [self._field(field, hint, (field,)) for field, hint in hints.items()]
+        self.columns.append((name, way))
+        return self._field(name, annotation, (name,))
+
+    def _type(self, one: Any, annotation: Any, path: tuple[str | None, ...]) -> tuple[str, list[Field]]:
+        declared = self._declared.get(".".join(filter(None, path)))
+        if declared is None and (elements := elements_of(one)):
+            return "struct", [self._field(f"_{at}", part, (*path, f"_{at}")) for at, part in enumerate(elements, 1)]
+        if declared is None and isinstance(one, type) and not typing.get_origin(one) and issubclass(one, Decimal | timedelta):
+            return "decimal" if issubclass(one, Decimal) else "duration", []
+        known = len(self.converted)
+        kind, parts = super()._type(one, annotation, path)
+        if parts:
+            return kind, parts
+        for _, kind, precision, scale in self.converted[known:]:
+            if kind == "decimal" and not max(scale, 1) <= precision <= 38:
+                raise ValueError(f"column_types has {declared!r}, but a decimal has 1 to 38 digits, including its places")
+            return f"decimal({precision}, {scale})" if kind == "decimal" else kind, []
+        if declared is None and isinstance(one, enum.EnumMeta) and issubclass(one, int | enum.Flag):
+            kind = "int64"
+        return kind, _members(annotation, int if kind.startswith("int") else str)
+
+
+def _members(annotation: Any, cls: type) -> list[Field]:
+    """Returns the name and the value of each member of an enum, if the value has this class."""
+    options = [one for option in _rows.options_of(annotation) for one in _columns._literals(option)]
+    enums: list[Any] = [one for one in options if isinstance(one, enum.EnumMeta)]
+    members = [pair for one in enums for pair in one.__members__.items()]
+    texts = {(name, str(one.value) if isinstance(one.value, cls) else name) for name, one in members}
+    if len(dict(texts)) < len(texts):
+        raise TypeError(f"the enums of {_types.describe(annotation)} have members of the same name. Convert them to str")
+    return [(name, text, []) for name, text in sorted(texts)]
+
+
+def row_type_of(node: Node) -> RowType | None:
+    """Follows a stream back to a declaration, through the operators that keep its records."""
+    if node.row_type is not None or node.input is None:
+        return node.row_type
+    if node.step is not None and node.step.kind == "map":
+        function = node.step.function
+        result = function if isinstance(function, type) else _types.hints(function).get("return")
+        return None if result is None else RowType(result)
+    if node.operator == "event_time":
+        return row_type_of(node.input.input or node.input)
+    is_filter = node.operator == "functions" and (node.step is None or node.step.kind == "filter")
+    if not (is_filter or node.operator in _KEEP_RECORDS or node.arguments.get("errors") is False):
+        return None
+    found = row_type_of(node.input)
+    return found if node.other is None or row_type_of(node.other) == found else None
+
+
+def table(name: str, row_type: RowType | None, *, has_keys: bool = False) -> dict[str, Any]:
+    """Returns what the native module must know about an input. With `has_keys`, a record is a pair of a key and a row."""
+    if row_type is None or (typing.get_origin(row_type.row) or row_type.row) in (dict, object, Any) or row_type.row is tuple:
+        raise TypeError(
+            f"SQL needs the columns of `{name}`. Declare them with .with_columns(YourClass) or .with_columns({{'id': int}})"
+        )
+    found, key = Columns(row_type.column_types), None
+    record = found.record(row_type.row, [1] if has_keys else [], "value", "")
+    columns, found.columns = found.columns, []
+    names = [column for column, _ in columns]
+    if twice := [column for column in names if names.count(column) > 1]:
+        raise TypeError(f"`{name}` has two columns named {twice[0]!r}. Map its records to a class with a field for each")
+    if has_keys:
+        of_key: Field = ("", "unread", []) if row_type.key is None else found.record(row_type.key, [0], "key", "key")
+        shown = [column for column in found.columns if column[0] not in names]
+        record, columns = ("", "struct", [of_key, record]), shown + columns
+        key = list(range(len(shown))) if shown and shown == found.columns and _stays_unique(row_type) else None
+    if found._declared:
+        raise ValueError(f"column_types names {min(found._declared)!r}, but `{name}` has no such column")
+    return {"table": name, "record": record, "columns": columns, "key": key}
+
+
+def _stays_unique(row_type: RowType) -> bool:
+    """Keys of other types can differ although their columns are equal, such as one moment in two zones."""
+    hints = hints_of(row_type.key)
+    is_converted = any(name in hints or name.startswith("key") for name in row_type.column_types)
+    parts = hints.values() or elements_of(row_type.key) or [row_type.key]
+    return (
+        not is_converted and not isinstance(row_type.key, Mapping) and all(one in (str, int, bytes, UUID, date) for one in parts)
+    )
+
+
+def parameter(number: int, value: object) -> dict[str, Any]:
+    is_local = isinstance(value, datetime) and value.tzinfo is None
+    field = Columns({"": "local_timestamp"} if is_local else {})._field("", type(value), ())
+    if field[1] in ("json", "struct"):
+        raise TypeError(f"parameter ${number} must be a number, a text, a time or another plain value, but it is {value!r:.100}")
+    record = ("", "unread", []) if value is None else field
+    return {"table": f"${number}", "record": record, "columns": [("value", [])], "value": _millpond.encode(value)}

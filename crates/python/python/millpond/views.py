@@ -1,0 +1,64 @@
+"""`View`: a query whose result stays up to date."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from typing import Any, Generic, TypeVar
+
+from millpond import _sql
+from millpond._plan import Node, Plan
+from millpond._stream import Stream
+from millpond.streams import DStream
+from millpond.tables import Table
+
+T = TypeVar("T")
+
+
+class View(Generic[T]):
+    """The result of `StreamingContext.sql`. It runs once you take it as a `table`, as a `stream` or `weighted`."""
+
+    def __init__(self, plan: Plan, name: str, query: str, row_type: object, inputs: Mapping[str, Stream]) -> None:
+        if not inputs or not all(isinstance(one, Stream) for one in inputs.values()):
+            raise TypeError(
+                f"view `{name}` needs its streams and tables as keywords, such as orders=stream, but it got {inputs!r:.200}"
+            )
+        self._plan, self._name = plan, name
+        self._node = _sql.node_of(plan, query, row_type, inputs, name)
+        self._node.arguments["retained"] = []
+
+    def key(self, *columns: str) -> View[T]:
+        """Names the columns that make the key of the `table`. Two rows with one key fail the batch."""
+        self._node.arguments["key"] = columns
+        return self
+
+    def retain_forever(self, *streams: str) -> View[T]:
+        """Lets joins keep all rows of these inputs, so that their state grows without end."""
+        self._node.arguments["retained"] += streams
+        return self
+
+    def table(self) -> Table[Any, T]:
+        """Returns the result as a table with the name of the view, which you can serve, mirror or join.
+
+        Its key is made of the columns that are unique, such as those of `group by`. Several make a tuple, and a total has `()`.
+        """
+        node = self._add("table")
+        node.key_type = "any"
+        table: Table[Any, T] = Table(DStream(self._plan, node), self._name)
+        table._node.row_type = node.row_type
+        return table
+
+    def stream(self) -> DStream[T]:
+        """Returns each row once, if rows never change or leave. That holds for filters and inner joins of streams, and for windows."""
+        return DStream(self._plan, self._add("stream", name=self._name))
+
+    def weighted(self) -> DStream[tuple[T, int]]:
+        """Returns the changes of each batch: a row, and how many copies of it have come. For a row that has left, that is negative."""
+        node = self._add("weighted", name=self._name)
+        node.row_type = None
+        return DStream(self._plan, node)
+
+    def _add(self, form: str, **arguments: str) -> Node:
+        if taken := self._node.arguments.get("form"):
+            raise TypeError(f"view `{self._name}` has been taken with {taken}() already. That result can have several readers")
+        self._node.arguments |= arguments | {"form": form}
+        return self._plan.add(self._node)

@@ -1,0 +1,100 @@
+//! The operators of SQL: queries on each batch, and views.
+
+use std::rc::Rc;
+
+use millpond::{Datum, Error, Result};
+use millpond_sql::{Tables, Views};
+use pyo3::prelude::*;
+use pyo3::types::PyDict;
+
+use super::input::Input;
+use super::output::Output;
+use crate::arguments::Arguments;
+use crate::graph::{Stream, Streams, parts};
+use crate::{events, files, keys};
+
+pub(crate) fn apply<'g>(node: &Arguments<'_>, streams: &mut Streams<'g>) -> Result<Stream<'g>> {
+    let mut inputs = Vec::new();
+    for (at, table) in all(node, "streams")?.enumerate() {
+        inputs.push((table, streams.take(node, &format!("input_{at}"))?));
+    }
+    match node.optional::<String>("view")? {
+        Some(name) => view(&name, node, inputs),
+        None => on_each_batch(node, inputs),
+    }
+}
+
+fn all<'py>(node: &Arguments<'py>, name: &str) -> Result<impl Iterator<Item = Arguments<'py>>> {
+    Ok(node.get::<Vec<Bound<'py, PyDict>>>(name)?.into_iter().map(Arguments))
+}
+
+fn on_each_batch<'g>(node: &Arguments<'_>, inputs: Vec<(Arguments<'_>, Stream<'g>)>) -> Result<Stream<'g>> {
+    let mut tables = node.set(Tables::new().decimals(), "memory_limit_bytes", Tables::memory_limit_bytes)?;
+    for (table, stream) in inputs {
+        let input = Input::new(&table)?;
+        let schema = input.schema.clone();
+        let chunks = stream.records().try_map_chunks(move |records| input.batch(&records).map(|rows| vec![rows]));
+        tables = tables.arrow_stream(&table.text("table")?, schema, chunks);
+    }
+    for table in all(node, "data_sets")? {
+        let name = table.text("table")?;
+        tables = match table.optional::<String>("format")?.as_deref() {
+            Some("csv") => tables.csv_with(&name, table.text("path")?, files::csv(&table)?),
+            Some("json") => tables.json(&name, table.text("path")?),
+            Some(_) => tables.parquet(&name, table.text("path")?),
+            None => {
+                let rows = Input::new(&table)?.batch(&parts(&Datum::from_bytes(&table.get::<Vec<u8>>("records")?)))?;
+                tables.arrow_data_set(&name, rows.schema(), vec![rows])
+            }
+        }?;
+    }
+    let (schema, of_empty, results) = tables.arrow_query(&node.text("query")?)?;
+    let output = Output::new(&node.function("bind")?, &schema, None)?;
+    for rows in of_empty {
+        if let Err(error) = output.records(&rows) {
+            // With its further lines, Python would raise it as the failure of a task.
+            return Err(Error::configuration(error.to_string().lines().next().unwrap_or_default())
+                .context("for an empty batch"));
+        }
+    }
+    Ok(Stream::Records(results.try_map(move |rows| output.records(&rows)).flat_map(|records| records)))
+}
+
+fn view<'g>(name: &str, node: &Arguments<'_>, inputs: Vec<(Arguments<'_>, Stream<'g>)>) -> Result<Stream<'g>> {
+    let mut views =
+        node.get::<Vec<String>>("retained")?.iter().fold(Views::new(), |views, name| views.retain_forever(name));
+    for (table, stream) in inputs {
+        let (name, input) = (table.text("table")?, Input::new(&table)?);
+        let (schema, convert) = (input.schema.clone(), move |records: Vec<Datum>| input.batch(&records));
+        views = match stream {
+            Stream::Table(rows) => views.table_as(&name, schema, table.optional("key")?, &rows, move |keys, rows| {
+                convert(keys.iter().zip(&rows).map(|(key, row)| Datum::pair(key, row)).collect())
+            }),
+            Stream::Events(_) | Stream::KeyedEvents(_) => {
+                views.events_as(&name, schema, events::whole(stream)?, convert)
+            }
+            _ => views.stream_as(&name, schema, stream.records(), convert),
+        };
+    }
+    let mut view = views.untyped(name, &node.text("query")?)?;
+    if let Some(key) = node.optional::<Vec<String>>("key")? {
+        view = view.key(key)?;
+    }
+    let form = node.text("form")?;
+    let key = (form == "table").then(|| view.key_columns()).transpose()?;
+    let output = Output::new(&node.function("bind")?, &view.schema(), key)?;
+    Ok(match form.as_str() {
+        "table" => Stream::Table(Rc::new(
+            view.table(output.fields.clone(), move |rows| output.records(&rows)?.iter().map(keys::split).collect())?,
+        )),
+        "stream" => {
+            Stream::Records(view.stream()?.try_map(move |rows| output.records(&rows)).flat_map(|records| records))
+        }
+        _ => {
+            let changes = view
+                .weighted()?
+                .try_map(move |chunk| Ok::<_, Error>(output.records(&chunk.rows)?.into_iter().zip(chunk.weights)));
+            Stream::Records(changes.flat_map(|changes| changes.map(|(row, weight)| Datum::pair(&row, &weight.into()))))
+        }
+    })
+}

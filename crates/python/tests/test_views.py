@@ -1,0 +1,229 @@
+"""Views: their results through changes, crashes, kills and edits, and what reads them."""
+
+import json
+import random
+import signal
+from collections import Counter
+from datetime import timedelta
+from decimal import Decimal
+from typing import NamedTuple
+from uuid import UUID
+
+import duckdb
+import millpond as mp
+import pytest
+from clusters import Site
+from confluent_kafka import Producer
+from conftest import lines_in, put
+from pipelines import collect, source
+from test_changes import psql, server, shop  # noqa: F401
+from test_mirrors import context, wait
+from test_sql import EVERYTHING, NOON, Everything, Order, Status
+
+# ruff: noqa: F811
+
+TURNOVER = "select shop, sum(price) as total from orders group by shop"
+
+
+class Turnover(NamedTuple):
+    shop: str
+    total: Decimal | None
+
+
+def orders_of(app):
+    return app.source("orders", mp.Channel[Order]())
+
+
+def rows_of(changes):
+    return {key: row for key, row in dict(changes).items() if row is not None}
+
+
+def test_views_of_changing_tables_equal_duckdb_after_each_batch_and_crash(pond):
+    queries = [
+        "select shop, count(price), sum(price), max(price) from orders group by shop",
+        "select o.key, price, s.value from orders o left join shops s on shop = s.key",
+        "select key, price from orders where price > 1 order by price desc, key limit 2",
+        "select count(distinct price), sum(price) from orders",
+    ]
+
+    def build(app):
+        orders = source(app, "orders").to_table("o").with_columns(Order, key_type=int)
+        shops = source(app, "shops").to_table("s").with_columns(int, key_type=str)
+        for at, query in enumerate(queries):
+            collect(app.sql(f"table{at}", query, tuple, orders=orders, shops=shops).table().updates(), f"rows{at}")
+        collect(app.sql("weighted", queries[1], tuple, orders=orders, shops=shops).weighted())
+
+    test, draw, duck, weights = pond(build, edition=2), random.Random(1), duckdb.connect(), Counter()
+    duck.execute("create table orders (key int, shop text, price decimal(9, 2)); create table shops (key text, value int)")
+    for batch in range(12):
+        for _ in range(3):
+            key, name, is_kept = draw.randrange(5), draw.choice("ab"), draw.random() < 0.7
+            price = draw.choice([None, *map(Decimal, ["9.5", "9.50", "100", "-0.01"])])
+            test.feed("orders", [(key, Order(name, price) if is_kept else None)])
+            duck.execute(
+                f"delete from orders where key = {key}; insert into orders select {key}, '{name}', {price or 'null'} where {is_kept}"
+            )
+        test.feed("shops", [(name, key or None)]).tick()
+        duck.execute(f"delete from shops where key = '{name}'; insert into shops select '{name}', {key} where {key} > 0")
+        if batch % 5 == 4:
+            test.crash()
+        expected = [Counter(duck.execute(query).fetchall()) for query in queries]
+        assert [Counter(rows_of(test.output(f"rows{at}")).values()) for at in range(len(queries))] == expected
+        weights.update(dict(test.new_output("out")))
+        assert weights == expected[1]
+    assert list(rows_of(test.output("rows3"))) == [()]
+
+
+def test_each_type_passes_through_the_table_of_a_view(pond):
+    def build(app):
+        rows = source(app).to_table("rows").with_columns(Everything, key_type=int)
+        collect(app.sql("copy", "select * from rows", Everything, rows=rows).table().updates())
+
+    assert dict(pond(build).feed("in", enumerate(EVERYTHING)).tick().output("out")) == dict(enumerate(EVERYTHING))
+
+
+def test_a_key_is_found_by_the_values_of_its_fields(pond):
+    key = (UUID(int=1), Status.PAID, Decimal("2.50"), NOON, NOON.date())
+    types = tuple(map(type, key))
+
+    def build(app):
+        query = "select *, count(*) from rows group by _1, _2, _3, _4, _5"
+        app.sql("counts", query, tuple[(*types, int)], rows=source(app).with_columns(tuple[types])).table().served()
+
+    assert pond(build).feed("in", [key, key]).tick().state("counts").get(key) == (*key, 2)
+
+
+def test_a_view_feeds_views_tables_and_joins(pond):
+    def build(app):
+        orders = orders_of(app)
+        turnover = app.sql("turnover", TURNOVER, Turnover, orders=orders).table()
+        large = turnover.filter("large", lambda _, row: row.total > 1)
+        collect(app.sql("least", "select min(total) from large", tuple, large=large).table().updates(), "least-out")
+        collect(orders.map(lambda order: (order.shop, order.price)).left_join_table(turnover))
+
+    test = pond(build, edition=2).feed("orders", [Order("a", 2), Order("b", 5), Order("c", 1)]).tick().crash()
+    assert test.feed("orders", [Order("a", 7)]).tick().output("least-out") == [((), (2,)), ((), (5,))]
+    assert test.output("out")[-1] == ("a", (7, Turnover("a", 9)))
+
+
+def test_a_window_closes_after_a_crash(pond):
+    def build(app):
+        orders = orders_of(app).event_time("time", lambda order: order.sold, out_of_orderness=0)
+        query = "select window_start, sum(price) from tumble(orders, sold, interval '1 minute') group by window_start"
+        app.allow("late_records", "minutes.sql-1-window")
+        collect(app.sql("minutes", query, tuple, orders=orders).stream())
+
+    first, second, third = (Order("a", Decimal("0.1"), NOON + timedelta(seconds=seconds)) for seconds in (0, 59, 61))
+    test = pond(build, edition=2).feed("orders", [first]).tick().crash()
+    assert test.output("out") == []
+    assert test.feed("orders", [second, third]).tick(2).output("out") == [(NOON, Decimal("0.2"))]
+
+
+def test_an_edit_keeps_the_state_or_is_refused(pond):
+    def program(query, row_type=dict, name="turnover", before=lambda app: None):
+        return lambda app: (before(app), app.sql(name, query, row_type, orders=orders_of(app)).table())
+
+    def total(build, name="turnover"):
+        test.stop_gracefully().build = build
+        return test.feed("orders", [Order("a", 1)]).tick().running().state(name).get("a")["total"]
+
+    test, edited = pond(program(TURNOVER), edition=2), TURNOVER.replace("sum", "max")
+    assert total(test.build) == 1
+    for build in program(edited), program(TURNOVER, Turnover), program(TURNOVER, {"shop": str, "total": float}):
+        with pytest.raises(mp.Error, match="turnover.*another name"):
+            total(build)
+        test.build = program(TURNOVER)
+    # The records of the refused starts have waited.
+    assert total(program("SELECT sum(o.price) AS total, shop FROM orders o GROUP BY shop -- the same")) == 5
+    assert total(program(TURNOVER, name="sales", before=lambda app: app.renamed("turnover", "sales")), "sales") == 6
+    anew = program(edited, name="best", before=lambda app: (app.removed("sales"), app.allow("incomplete_table", "best")))
+    assert total(anew, "best") == 1
+
+
+@pytest.mark.parametrize(
+    ("query", "form", "message"),
+    [
+        (TURNOVER, mp.View.stream, "view `v`.*can change"),
+        ("select shop from orders", mp.View.table, "needs a key"),
+        ("select a.price from orders a join orders b using (shop)", mp.View.stream, "retain_forever"),
+        ("select median(price) from orders", mp.View.table, "median"),
+    ],
+)
+def test_the_start_refuses_what_a_view_cannot_do(pond, query, form, message):
+    def build(app):
+        result = form(app.sql("v", query, orders=orders_of(app)))
+        collect(result.updates() if isinstance(result, mp.Table) else result)
+
+    with pytest.raises(mp.ConfigurationError, match=message):
+        pond(build)
+
+
+def test_a_join_keeps_a_stream_and_a_named_key_is_checked(pond):
+    def build(app):
+        query = "select a.shop, b.price from orders a join orders b on a.shop = b.shop and a.price < b.price"
+        collect(app.sql("rises", query, tuple, orders=orders_of(app)).retain_forever("orders").key("shop").table().updates())
+
+    test = pond(build).feed("orders", [Order("a", 1)]).tick().feed("orders", [Order("a", 2)]).tick()
+    assert test.output("out") == [("a", ("a", 2))]
+    with pytest.raises(mp.TaskFailed, match="same key"):
+        test.feed("orders", [Order("a", 3)]).tick()
+
+
+def test_a_record_that_does_not_fit_becomes_a_dead_letter(pond):
+    def build(app):
+        collect(app.sql("turnover", TURNOVER, Turnover, orders=orders_of(app)).table().updates())
+        collect(app.dead_letters(), "dead")
+
+    test = pond(build).feed("orders", [Order("a", 1), Order("a", "much"), Order("a", 2)]).tick()
+    assert test.output("out") == [("a", ("a", 3))] and len(test.output("dead")) == 1
+
+
+def test_a_view_of_postgres_is_served_and_mirrored(shop, tmp_path):
+    psql(shop, "CREATE TABLE sales (id int PRIMARY KEY, shop text, price numeric, sold timestamptz DEFAULT now())")
+    psql(shop, "CREATE TABLE report (shop text PRIMARY KEY, total numeric(9, 2))")
+    app = context(tmp_path, edition=2)
+    turnover = app.sql("turnover", TURNOVER, Turnover, orders=app.table("sales", mp.PostgresSource(shop, "sales"), Order)).table()
+    turnover.served().mirror("out", mp.PostgresSink(shop, "report"))
+    with app.start() as running:
+        for change, report, row in [
+            ("INSERT INTO sales VALUES (1, 'a', 9.50), (2, 'a', 0.5), (3, 'b', 1)", ["a 10.00", "b 1.00"], ("a", 10)),
+            ("DELETE FROM sales WHERE id = 1; UPDATE sales SET shop = 'b'", ["b 1.50"], None),
+            ("TRUNCATE sales; INSERT INTO sales VALUES (1, 'a', 3)", ["a 3.00"], ("a", 3)),
+        ]:
+            psql(shop, change)
+            wait(running, change, lambda due=report: psql(shop, "SELECT shop || ' ' || total FROM report ORDER BY 1") == due)
+            wait(running, "the served row", lambda due=row: running.state(turnover).get("a") == due)
+
+
+def test_a_view_in_a_cluster_has_the_rows_of_all_tasks(brokers, tmp_path):
+    site, producer = Site(brokers, tmp_path), Producer({"bootstrap.servers": brokers})
+    app = site.app(2)
+    turnover = app.sql("turnover", TURNOVER, tuple[str, float], orders=app.source("orders", site.source(), Order)).table()
+    site.write(turnover.updates())
+    with app.start() as running:
+        running.await_ready()
+        for number in range(8):
+            producer.produce(site.input, json.dumps({"shop": "abcd"[number // 2], "price": 1.5}), partition=number % 2)
+        producer.flush()
+        site.until(running, lambda changes: dict(changes) == {name: [name, 3] for name in "abcd"})
+        wait(running, "the state", lambda: running.state(turnover).get_many("abcd") == [(name, 3) for name in "abcd"])
+
+
+COUNTS = """
+import millpond as mp
+
+app = mp.StreamingContext("counts", directory="pond", edition=2, batch_interval=0.1, checkpoint_interval=0.3, partitions=2)
+words = app.source("words", mp.FileSource("in"))
+counts = app.sql("counts", "select value, count(*) from words group by value", tuple, words=words).table()
+counts.updates().map(lambda change: change[1]).sink("out", mp.FileSink("out"))
+app.run()
+"""
+
+
+def test_each_change_is_written_once_through_kills(start, tmp_path):
+    for round in range(1, 5):
+        put(tmp_path / "in", f"file-{round}", "be\nbe\n")
+        program = start(COUNTS)
+        program.until("the count", lambda due=round: len(lines_in(tmp_path / "out")) >= due)
+        program.end(signal.SIGKILL)
+    assert lines_in(tmp_path / "out") == ["be\t2", "be\t4", "be\t6", "be\t8"]
