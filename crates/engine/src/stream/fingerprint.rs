@@ -2,6 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use millpond_connector::doubt::VIEW_PART;
 use millpond_connector::error::{Error, Result};
 
 /// The kind of a table.
@@ -15,7 +16,7 @@ const TOP: &str = " [top ";
 
 /// Splits the name of a part of a view into that of the view and the rest. Such parts are renamed and removed with their view.
 pub(crate) fn of_view(name: &str) -> Option<(&str, &str)> {
-    name.rfind(".sql-").map(|at| name.split_at(at))
+    name.rfind(VIEW_PART).map(|at| name.split_at(at))
 }
 
 /// The named parts of a graph, each with its kind, parameters and upstream parts.

@@ -5,6 +5,9 @@ use crate::error::{Error, Result};
 
 /// Separates a place from a part of it, as in `orders-out:paid_at`.
 pub(super) const PART: char = ':';
+/// Follows the name of a view in those of its operators.
+#[doc(hidden)]
+pub const VIEW_PART: &str = ".sql-";
 
 /// What a program, or the plan of a batch, says about doubts.
 #[doc(hidden)]
@@ -66,7 +69,11 @@ impl Edition {
 
     /// A place includes its parts.
     pub(super) fn allows(&self, doubt: Doubt, place: &str) -> bool {
-        let is_within = |at: &str| place.strip_prefix(at).is_some_and(|rest| rest.is_empty() || rest.starts_with(PART));
+        let is_within = |at: &str| {
+            place
+                .strip_prefix(at)
+                .is_some_and(|rest| rest.is_empty() || rest.starts_with(PART) || rest.starts_with(VIEW_PART))
+        };
         self.allowed.iter().any(|(allowed, at)| *allowed == doubt && is_within(at))
     }
 

@@ -13,7 +13,7 @@ mod tests;
 use std::fmt::{self, Display};
 
 #[doc(hidden)]
-pub use edition::Edition;
+pub use edition::{Edition, VIEW_PART};
 #[doc(hidden)]
 pub use gate::Doubts;
 pub use ledger::RaisedDoubt;
