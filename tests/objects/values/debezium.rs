@@ -109,3 +109,22 @@ fn a_placeholder_is_refused_on_its_way_to_a_table_of_pairs() {
     let error = outcome.unwrap_err().to_string();
     assert!(error.contains("omitted_value"), "{error}");
 }
+
+#[test]
+fn a_placeholder_is_refused_beside_a_table_and_in_a_function_before_it() {
+    let topic = recorded("documents", 2);
+    let beside = first(Way::With, |graph| {
+        let changes = changes::<i32, Document>(graph, &topic);
+        let rows = changes.clone().to_table("rows").updates().map(|(_, row)| row);
+        rows.union(changes.map(|change| change.row)).flat_map(updated)
+    });
+    let before = first(Way::With, |graph| {
+        let upper = |row: Document| Document { body: row.body.to_uppercase(), ..row };
+        let changes = changes::<i32, Document>(graph, &topic)
+            .map(move |change| DebeziumChange { row: change.row.map(upper), ..change });
+        changes.to_table("rows").updates().flat_map(|(_, row)| updated(row))
+    });
+    for error in [beside, before].map(|outcome| outcome.unwrap_err().to_string()) {
+        assert!(error.contains("omitted_value"), "{error}");
+    }
+}

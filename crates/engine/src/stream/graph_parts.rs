@@ -17,6 +17,8 @@ pub(crate) struct GraphParts {
     pub(crate) doubts: Doubts,
     pub(super) outlets: super::outlets::Outlets,
     pub(crate) sources: Vec<Box<dyn AnySource>>,
+    /// The numbers of those whose stream has several handles.
+    pub(super) cloned_sources: Vec<usize>,
     pub(crate) operators: Vec<Arc<dyn AnyOperator>>,
     /// The operators whose state can be read from outside.
     pub(crate) readable: Vec<Readable>,

@@ -276,6 +276,9 @@ impl<T: Clone + Send + 'static> Clone for DStream<'_, T> {
         // Wrapping an already shared node only costs one more lookup per batch.
         let shared = self.graph.by_round(&self.lineage, run::share(self.graph.next_memo(), node.clone()).cast()).cast();
         *node = shared.clone();
+        if let Some(source) = self.source {
+            self.graph.with_parts(|parts| parts.cloned_sources.push(source.number));
+        }
         DStream {
             graph: self.graph.clone(),
             node: RefCell::new(shared),

@@ -43,9 +43,12 @@ impl<'g, C: KeyedChange<Key: Key, Row: Value>> DStream<'g, C> {
     pub fn to_table(self, name: &str) -> MaterializedTable<'g, C::Key, C::Row> {
         self.graph.with_parts(|parts| {
             parts.outlets.needs_removals(&self.upstream);
-            for number in self.lineage.sources.iter().filter(|_| C::HAS_PLACEHOLDERS) {
+            // A function before the table, or another reader of the source, would see them.
+            let source =
+                self.source.map(|source| source.number).filter(|number| !parts.cloned_sources.contains(number));
+            if let Some(number) = source.filter(|_| C::HAS_PLACEHOLDERS) {
                 millpond_connector::doubt::Doubts::here()
-                    .at(parts.sources[*number].name().clone())
+                    .at(parts.sources[number].name().clone())
                     .rule_out(millpond_connector::Doubt::OMITTED_VALUE);
             }
             parts.replacements.rekeyed.extend((self.scope != Scope::WholeKeys).then(|| name.to_owned()));
