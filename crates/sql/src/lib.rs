@@ -1,7 +1,7 @@
 #![doc = include_str!("../README.md")]
 
 // Layers, from the lowest: `engine` sets up DataFusion, `records` converts, `files` reads, `query` runs a plan for each batch, and `plans` picks it.
-// `tables` and `traits` are the API of pipelines. `state` reads checkpoints, and `console` serves them.
+// `tables`, `traits` and `views` are the API of pipelines. `state` reads checkpoints, and `console` serves them.
 mod console;
 mod digits;
 mod engine;
