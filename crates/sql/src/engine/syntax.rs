@@ -174,6 +174,13 @@ impl ExprPlanner for Planner {
         raw: RawFieldAccessExpr,
         schema: &DFSchema,
     ) -> Result<PlannerResult<RawFieldAccessExpr>> {
+        // A tuple such as `(String, String, NaiveDate)` is stored as a list, and is a struct with its SQL types.
+        if let GetFieldAccess::ListIndex { key } = &raw.field_access
+            && let Some(number) = key.as_literal()
+            && let Ok(DataType::Struct(_)) = raw.expr.get_type(schema)
+        {
+            return Ok(PlannerResult::Planned(get_field(raw.expr, format!("_{number}"))));
+        }
         let GetFieldAccess::NamedStructField { name } = &raw.field_access else {
             return Ok(PlannerResult::Original(raw));
         };

@@ -436,3 +436,9 @@ fn both_zeros_are_one_key() {
     let table = "with z as (select *, (cents - 1150.0) * 0.0 f from batch)";
     check(&Vec::from_iter(cases.lines().map(|case| format!("{table} select {case}"))).join("\n"));
 }
+
+#[test]
+fn a_tuple_of_texts_and_a_date_keeps_its_positions() {
+    let stays = BatchContext::new().parallelize([(1_u8, ("a".to_owned(), "b".to_owned(), NaiveDate::default()))], 1);
+    assert_eq!(stays.sql::<String>("select _2[2] from batch").unwrap().collect().unwrap(), ["b"]);
+}
