@@ -22,6 +22,7 @@ mod tpch;
 mod types;
 mod upgrade;
 mod values;
+mod view_upgrade;
 
 use serde::{Deserialize, Serialize};
 

@@ -1,7 +1,7 @@
 //! Continues the fixtures of a pipeline with SQL, and queries their checkpoints. `scripts/fixtures COMMIT sql` writes them.
 
 #[path = "../../../../tests/upgrade/edition.rs"]
-mod edition;
+pub(crate) mod edition;
 
 use std::fs;
 use std::path::Path;

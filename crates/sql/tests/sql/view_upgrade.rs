@@ -1,0 +1,154 @@
+//! Continues the fixtures of views with each kind of state. Add a query instead of changing one.
+
+use std::collections::BTreeMap;
+use std::fs;
+use std::path::Path;
+use std::sync::Arc;
+
+use chrono::{DateTime, Utc};
+use millpond::event::Watermarks;
+use millpond::prelude::*;
+use millpond::source::channel;
+use millpond_sql::{Format, StateTables, Views};
+use millpond_testkit::ManualClock;
+use millpond_upgrade::{Ending, LIMIT, Scenario, block_at, kill_self};
+use rust_decimal::Decimal;
+use serde::{Deserialize, Serialize};
+
+#[derive(Clone, Serialize, Deserialize)]
+struct Sale {
+    id: u64,
+    shop: String,
+    price: Decimal,
+    sold: DateTime<Utc>,
+    tags: Vec<Option<i32>>,
+}
+
+/// The id, the shop, the cents and the second of a sale, for each of four batches. In the table, a sale replaces the last of its id.
+const SALES: [&[(u64, &str, i64, i64)]; 4] = [
+    &[(1, "a", 950, 1), (2, "a", 10_000, 2), (3, "b\0", -25, 3)],
+    &[(4, "b\0", 300, 4)],
+    &[(2, "a", 950, 5), (4, "c", 100, 6)],
+    &[(5, "c", 50, 99)],
+];
+
+/// Each query, and its result after all batches.
+const VIEWS: [(&str, &[(&str, f64)]); 8] = [
+    ("select shop, sum(round(price * 1.19, 2)) from sales group by shop", &[("a", 141.62), ("b\0", 3.27), ("c", 1.79)]),
+    (
+        "select shop, max(price) + count(distinct tags) from newest group by shop",
+        &[("a", 11.5), ("b\0", 0.75), ("c", 3.0)],
+    ),
+    ("select 'all' as shop, avg(cast(price as double)) from newest where id > 0 and 10 / id > 2", &[("all", 6.25)]),
+    (
+        "select shop, id from newest qualify row_number() over (partition by shop order by sold desc) = 1",
+        &[("a", 2.0), ("b\0", 3.0), ("c", 5.0)],
+    ),
+    (
+        "select n.shop, count(s.id) from newest n left join sales s on n.id = s.id and s.sold < n.sold group by 1",
+        &[("a", 1.0), ("b\0", 0.0), ("c", 1.0)],
+    ),
+    (
+        "select shop, sum(price) from tumble(sales, sold, interval '10 seconds') group by shop, window_end",
+        &[("a", 119.0), ("b\0", 2.75), ("c", 1.0)],
+    ),
+    (
+        "select shop, count(distinct id) from session(sales, sold, interval '9 seconds') group by shop, window_end",
+        &[("a", 2.0), ("b\0", 2.0), ("c", 1.0)],
+    ),
+    (
+        "select shop, price from tumble(sales, sold, interval '1 minute') qualify row_number() over (partition by window_end order by price) = 1",
+        &[("b\0", -0.25)],
+    ),
+];
+
+const BEGIN_MS: u64 = 1_800_000_000_000;
+
+/// Runs two batches, and returns the rows of each view. A kill leaves only the first one in a checkpoint.
+fn run(directory: &Path, first: usize, ending: Ending) -> Vec<BTreeMap<String, f64>> {
+    let time = |batch: usize| BatchTime::from_ms(BEGIN_MS + (100 + 3 * first + batch) as u64 * 1000);
+    let (clock, (pusher, source)) = (Arc::new(ManualClock::at_ms(time(0).as_ms())), channel::<Sale>());
+    let builder = crate::upgrade::edition::builder("views", &["v5", "v6", "v7"]);
+    let builder =
+        builder.directory(directory.join("pond")).clock(clock.clone()).partitions(2).log_segment_bytes(1 << 20);
+    let context = builder.checkpoint_interval(seconds(1)).graceful_stop_timeout(LIMIT).open(|graph| {
+        let watermarks = Watermarks::bounded_out_of_orderness(seconds(1)).stand_still();
+        let sales =
+            graph.source("in", source).event_time("time", |sale| sale.sold.timestamp_millis() as u64, watermarks);
+        let newest = sales.clone().key_by(|sale| sale.id).into_stream().into_table("newest");
+        let mut updates = Vec::new();
+        for (number, (sql, _)) in VIEWS.iter().enumerate() {
+            let views =
+                Views::new().events("sales", sales.clone())?.retain_forever("sales").table("newest", &newest)?;
+            let table = views.view::<(String, f64)>(&format!("v{number}"), sql)?.key(["shop"])?.table::<String>()?;
+            updates.push(table.updates());
+        }
+        graph.union(updates).sink("out", FileSink::json(directory.join("out")));
+        Ok(())
+    });
+    let running = context.unwrap().start().unwrap();
+    let commit = |batch: usize| {
+        for &(id, shop, cents, second) in SALES[first + batch - 1] {
+            let sold = DateTime::from_timestamp_millis(BEGIN_MS as i64 + second * 1000).unwrap();
+            pusher
+                .push_blocking(Sale {
+                    id,
+                    shop: shop.into(),
+                    price: Decimal::new(cents, 2),
+                    sold,
+                    tags: vec![None, Some(id as i32)],
+                })
+                .unwrap();
+        }
+        clock.advance(seconds(1));
+        running.await_committed(time(batch), LIMIT).unwrap();
+    };
+    commit(1);
+    running.await_checkpoint(time(1), LIMIT).unwrap();
+    if ending == Ending::Killed {
+        block_at("manifest-written");
+        commit(2);
+        kill_self()
+    }
+    commit(2);
+    let rows = |number| {
+        let table = running.state::<String, (String, f64)>(&format!("v{number}")).unwrap();
+        let rows = table.get_many(["a", "all", "b\0", "c"]).unwrap();
+        assert_eq!(rows.batch(), time(2));
+        rows.into_inner().into_iter().flatten().collect()
+    };
+    let rows = (0..VIEWS.len()).map(rows).collect();
+    running.stop_gracefully().unwrap();
+    rows
+}
+
+const SCENARIO: Scenario = Scenario {
+    name: "sql-views",
+    covers: &["view"],
+    program: &|child| drop(run(Path::new("."), 0, child.ending)),
+    write: &|fixture| {
+        fixture.run(fixture.ending, &[]);
+        fs::remove_dir_all(fixture.path("pond/live")).expect("every start deletes it");
+    },
+    resume: &|fixture| {
+        // The checkpoint notes which texts are times.
+        let later = "select count(*) as n from newest where sold > '2027-01-15 08:00:01' and id < 4";
+        assert_eq!(
+            crate::state::text(&StateTables::new(fixture.path("pond")).unwrap(), Format::Csv, later).unwrap(),
+            "n\n2\n"
+        );
+        for (rows, (sql, expected)) in run(fixture.directory(), 2, Ending::Stopped).iter().zip(VIEWS) {
+            assert_eq!(Vec::from_iter(rows.iter().map(|(shop, value)| (&**shop, *value))), expected, "{sql}");
+        }
+    },
+};
+
+#[test]
+fn views_continue_after_a_kill() {
+    SCENARIO.test(Ending::Killed);
+}
+
+#[test]
+fn views_continue_after_a_stop() {
+    SCENARIO.test(Ending::Stopped);
+}
