@@ -101,6 +101,9 @@ sql-build: setup-prebuilt ## compile crates/sql and its tests, with the lints
 sql: setup-prebuilt+postgres ## the tests of crates/sql and of its example for Postgres clients
 	$(THREADS) $(LINT) $(CARGO) test $(SQL) --no-fail-fast
 
+sql-oracle: setup-prebuilt ## compare generated views and queries with DuckDB; QUERIES=20000 SEED=0
+	MILLPOND_SQL_QUERIES=$(or $(QUERIES),20000) MILLPOND_SEED=$(or $(SEED),0) $(LINT) $(CARGO) test $(SQL) --test sql -- --nocapture views::oracle
+
 sql-bench: setup-prebuilt ## the time that SQL adds to a batch; builds DataFusion again, optimized
 	$(CARGO) bench $(SQL) --bench group_by
 

@@ -23,6 +23,7 @@ mod types;
 mod upgrade;
 mod values;
 mod view_upgrade;
+mod views;
 
 use serde::{Deserialize, Serialize};
 

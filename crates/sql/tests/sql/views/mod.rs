@@ -1,0 +1,16 @@
+//! Views. `program` is the pipeline of most tests, and `queries` and `history` generate its queries and its input.
+//!
+//! `oracle` compares with DuckDB after each batch, and `processes` after kills and in a cluster. `hard_cases` has results that are easy to
+//! get wrong, and `lives` starts, edits and removes views.
+
+mod hard_cases;
+mod history;
+mod lives;
+mod oracle;
+mod processes;
+mod program;
+mod queries;
+
+fn setting(name: &str, default: u64) -> u64 {
+    std::env::var(name).map_or(default, |number| number.parse().expect(name))
+}
