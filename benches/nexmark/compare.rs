@@ -68,7 +68,7 @@ impl Input {
     }
 }
 
-pub(crate) fn main() -> Result<(), Failure> {
+pub(crate) fn run() -> Result<(), Failure> {
     let arguments = Arguments::parse();
     let place = tempfile::Builder::new().prefix("millpond-bench-").tempdir_in(".")?;
     let within = place.path();

@@ -8,9 +8,13 @@ mod peers;
 mod pond;
 mod queries;
 
-use compare::{Input, main};
+use compare::Input;
 use millpond_benches::Failure;
 
 #[cfg(feature = "jemalloc")]
 #[global_allocator]
 static ALLOCATOR: tikv_jemallocator::Jemalloc = tikv_jemallocator::Jemalloc;
+
+fn main() -> Result<(), Failure> {
+    compare::run()
+}

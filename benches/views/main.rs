@@ -14,5 +14,9 @@ mod peers;
 mod pond;
 mod queries;
 
-use compare::{Input, main};
+use compare::Input;
 use millpond_benches::Failure;
+
+fn main() -> Result<(), Failure> {
+    compare::run()
+}
