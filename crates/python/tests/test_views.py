@@ -110,7 +110,7 @@ def test_a_window_closes_after_a_crash(pond):
     def build(app):
         orders = orders_of(app).event_time("time", lambda order: order.sold, out_of_orderness=0)
         query = "select window_start, sum(price) from tumble(orders, sold, interval '1 minute') group by window_start"
-        app.allow("late_records", "minutes.sql-1-window")
+        app.allow("late_records", "minutes")
         collect(app.sql("minutes", query, tuple, orders=orders).stream())
 
     first, second, third = (Order("a", Decimal("0.1"), NOON + timedelta(seconds=seconds)) for seconds in (0, 59, 61))

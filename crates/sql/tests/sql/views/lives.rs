@@ -30,6 +30,14 @@ fn deploy(program: &mut Program, views: &[Definition], settings: impl Fn(Builder
     program.pond.restart_with(settings)
 }
 
+/// Returns a row as of the last commit, which served state follows by a moment.
+fn served(pond: &mut millpond_testkit::TestPond, view: &str, card: &str) -> Option<Order> {
+    let running = pond.running().unwrap();
+    let (committed, rows) = (running.progress().committed, running.state::<String, Order>(view).unwrap());
+    let current = || Ok(Some(rows.get_many([card]).unwrap()).filter(|row| row.batch() >= committed));
+    millpond_chaos::wait_until(minutes(1), "the served batch", current).unwrap().into_inner().remove(0)
+}
+
 #[test]
 fn a_view_is_served_mirrored_and_read_by_another_and_is_silent_without_changes() {
     for edition in [1, 2] {
@@ -46,8 +54,7 @@ fn a_view_is_served_mirrored_and_read_by_another_and_is_silent_without_changes()
         program.pond.tick().crash().clock().advance(minutes(24 * 60));
         program.feed("t", &[(1, None), put(4, "x", 1)]).pond.tick().tick();
         assert_eq!(sinks.map(|sink| program.pond.output(sink).values), before);
-        let best = program.pond.running().unwrap().state::<String, Order>("best").unwrap();
-        assert_eq!(["x", "y"].map(|card| best.get(card).unwrap()), [None, y]);
+        assert_eq!(["x", "y"].map(|card| served(&mut program.pond, "best", card)), [None, y]);
         assert_eq!(program.pond.doubts(), []);
     }
 }
@@ -61,7 +68,7 @@ fn a_backlog_has_the_results_of_a_live_run() {
     }
     let edits = [("t", put(1, "x", 2)), ("u", put(1, "x", 3)), ("t", put(2, "y", 4)), ("u", put(1, "y", 5))];
     let input = edits.into_iter().chain([100, 111, 109, 125].map(|second| ("e", event(second, "x"))));
-    let settings = |builder: Builder| in_edition(2)(builder).allow(Doubt::LATE_RECORDS, "v.sql-1-window");
+    let settings = |builder: Builder| in_edition(2)(builder).allow(Doubt::LATE_RECORDS, "v");
     let results = compare_schedules(pipeline, settings, input.map(|(source, edit)| (source, json(edit)))).unwrap();
     assert_eq!(results["joined-copy"], [("y", orders(&[("y", 20)]).pop())]);
     assert_eq!(results["windows"], [("x 2", 1), ("x 1", 1)]);
@@ -96,11 +103,7 @@ fn after_each_end(form: Form, sql: &str, check: impl Fn(&mut Program, bool)) {
     for (edition, has_crashed) in [(1, false), (2, false), (2, true)] {
         let has_windows = sql.contains("tumble");
         let mut program = Program::new(&[view("v", form, sql)], move |builder| {
-            in_edition(edition)(if has_windows {
-                builder.allow(Doubt::LATE_RECORDS, "v.sql-1-window")
-            } else {
-                builder
-            })
+            in_edition(edition)(if has_windows { builder.allow(Doubt::LATE_RECORDS, "v") } else { builder })
         });
         step(&mut program, 1).pond.tick();
         if !has_crashed {
@@ -259,8 +262,7 @@ fn a_view_is_renamed_replaced_and_removed() {
             in_edition(edition)(builder).removed("x")
         })
         .unwrap();
-        let sums = program.pond.tick().running().unwrap().state::<String, Order>("renamed_v").unwrap();
-        assert_eq!(sums.get("x").unwrap(), orders(&[("x", 3)]).pop());
+        assert_eq!(served(program.pond.tick(), "renamed_v", "x"), orders(&[("x", 3)]).pop());
     }
 }
 
