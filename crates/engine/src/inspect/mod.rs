@@ -10,6 +10,7 @@
 
 mod checkpoints;
 mod judge;
+mod key_text;
 mod log;
 mod place;
 mod positions;
