@@ -23,6 +23,12 @@ pub(super) fn write_row(cells: &[&[u8]], options: &CsvOptions, out: &mut Vec<u8>
 }
 
 /// Appends a row of an export, in which an empty text has quotes and a missing value has none.
+///
+/// ```
+/// let mut row = Vec::new();
+/// millpond_local::export_csv_row(&[Some("=1+1".into()), None, Some(String::new())], false, &mut row);
+/// assert_eq!(row, b"'=1+1,,\"\"\n");
+/// ```
 pub fn export_csv_row(cells: &[Option<String>], is_exact: bool, out: &mut Vec<u8>) {
     let options = CsvOptions { is_exact, ..CsvOptions::default() };
     for (column, cell) in cells.iter().enumerate() {
