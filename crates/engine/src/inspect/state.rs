@@ -8,7 +8,6 @@ use crate::stream::{ENTRIES, Fingerprint, PAGES};
 use millpond_connector::codec::Document;
 use millpond_state::{OperatorRecord, StateReader, Structure};
 use serde::Serialize;
-use serde_json::Value;
 
 use super::key_text::{encoded, is_exact, without_spaces};
 use super::place::Place;
