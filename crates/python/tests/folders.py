@@ -78,7 +78,8 @@ class Folder:
             records.for_each_batch(lambda batch, _: seen.extend(batch))
             failed.for_each_batch(lambda batch, _: self.errors.extend(one.error for one in batch))
 
-        self.run(build)
+        # Files are listed on a thread, for which a batch waits only half an interval.
+        self.run(build, lambda: seen or self.errors)
         return seen
 
     def copy(self, record_type, at_least=0, steps=(), through=lambda records: records, **options):
