@@ -13,7 +13,7 @@ from millpond import _codec
 from millpond.testing import Pond
 from upgrade import connectors, shuffles
 from upgrade.archives import ENDINGS, FIXTURES, VARIANTS, build_clock, run, run_module
-from upgrade.pipelines import INTERVAL, PIPELINES, ZERO_MS, describe
+from upgrade.pipelines import INTERVAL, PIPELINES, ZERO_MS, describe, streams_of
 from upgrade.process import LAST_BATCH, time_ms
 from upgrade.values import VALUES, can_be_key, show
 
@@ -125,7 +125,8 @@ def test_the_output_of_each_stream_would_show_that_its_state_is_lost(name):
     with Pond(lambda app: describe(app, name, mp.Channel()), batch_interval=INTERVAL, start_ms=time_ms(5)) as pond:
         without_state = pond.feed("in", PIPELINES[name][1][5]).tick(LAST_BATCH - 5).output("out")
     differences = set(without_state) ^ {line for batch in uninterrupted(name)[5:] for line in batch}
-    streams = list(PIPELINES[name][0](mp.StreamingContext(name, directory="unused").source("in", mp.Channel())))
+    app = mp.StreamingContext(name, directory="unused")
+    streams = list(streams_of(app, name, app.source("in", mp.Channel())))
     assert {int(line.split()[0]) for line in differences} == set(range(len(streams)))
 
 

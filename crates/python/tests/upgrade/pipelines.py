@@ -1,6 +1,7 @@
 """The pipelines of the fixtures, with their input. Each yields its results as streams."""
 
 import operator
+from decimal import Decimal
 
 import millpond as mp
 
@@ -178,6 +179,14 @@ def groups(pairs):
     yield windows.count_distinct("different").to_table("counts").differences()
 
 
+def views(pairs, app):
+    sales = pairs.map(lambda pair: {"shop": pair[0], "price": Decimal(pair[1]) / 4}).with_columns({"shop": str, "price": Decimal})
+    query = "select shop, sum(price) as total from sales group by shop"
+    totals = app.sql("totals", query, tuple[str, Decimal], sales=sales).table()
+    yield totals.updates()
+    yield app.sql("best", "select _1 as shop, _2 as total from totals order by 2 desc limit 2", totals=totals).weighted()
+
+
 def calls(pairs):
     async def double(number):
         return 2 * number
@@ -230,14 +239,20 @@ if hasattr(mp, "Map"):
     PIPELINES["collections"] = (collections, PAIRS)
 if hasattr(mp.EventStream, "join_table"):
     PIPELINES["groups"] = (groups, PAIRS)
+if hasattr(mp, "View"):
+    PIPELINES["views"] = (views, PAIRS)
 if hasattr(mp, "Table"):  # Only the stored row shows that the last record changes nothing.
     PIPELINES["tables"] = (tables, [*PAIRS[:5], [("a", None), ("z", 1), ("c", 6)]])
+
+
+def streams_of(app, name, records):
+    return views(records, app) if name == "views" else PIPELINES[name][0](records)
 
 
 def describe(app, name, channel, on_batch=lambda time_ms: None):
     """Writes each result as a line that begins with the number of its stream."""
     records, lines = app.table("in", channel, int).updates() if name == "tables" else app.source("in", channel), None
-    for number, results in enumerate(PIPELINES[name][0](records)):
+    for number, results in enumerate(streams_of(app, name, records)):
         numbered = results.map(f"{number} {{}}".format)
         lines = numbered if lines is None else lines.union(numbered)
     lines.repartition(1).sink("out", mp.FileSink("out"))
