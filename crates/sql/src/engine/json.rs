@@ -13,6 +13,8 @@ use datafusion::sql::parser::Statement;
 use datafusion::sql::sqlparser::ast::{self, BinaryOperator, Expr};
 use serde::de::IgnoredAny;
 
+use super::syntax::{function, take};
+
 const AS_JSON: &str = "json_extract";
 const AS_TEXT: &str = "json_extract_string";
 
@@ -138,20 +140,7 @@ fn call(name: &str, mut left: Expr, mut right: Expr) -> Expr {
             *first = call(name, left, take(first));
             right
         }
-        _ => {
-            let args = [left, right].map(|argument| ast::FunctionArg::Unnamed(argument.into())).into();
-            let list = ast::FunctionArgumentList { duplicate_treatment: None, args, clauses: Vec::new() };
-            Expr::Function(ast::Function {
-                name: vec![ast::Ident::new(name)].into(),
-                uses_odbc_syntax: false,
-                parameters: ast::FunctionArguments::None,
-                args: ast::FunctionArguments::List(list),
-                filter: None,
-                null_treatment: None,
-                over: None,
-                within_group: Vec::new(),
-            })
-        }
+        _ => function(name, [left, right]),
     }
 }
 
@@ -172,8 +161,4 @@ fn operands(expression: &mut Expr) -> Option<(u8, &mut Expr, Option<&mut Expr>)>
         Expr::IsFalse(expr) | Expr::IsNotFalse(expr) => (0, expr, None),
         _ => return None,
     })
-}
-
-fn take(expression: &mut Expr) -> Expr {
-    std::mem::replace(expression, Expr::value(ast::Value::Null))
 }

@@ -93,9 +93,17 @@ fn arguments(list: &mut ast::FunctionArgumentList) -> impl Iterator<Item = &mut 
 }
 
 fn mark(value: &mut ast::Expr, call: &Call) {
-    let args = vec![ast::FunctionArg::Unnamed(std::mem::replace(value, ast::Expr::value(ast::Value::Null)).into())];
-    *value = ast::Expr::Function(ast::Function {
-        name: vec![ast::Ident::new(call.name())].into(),
+    *value = function(call.name(), [take(value)]);
+}
+
+pub(super) fn take(expression: &mut ast::Expr) -> ast::Expr {
+    std::mem::replace(expression, ast::Expr::value(ast::Value::Null))
+}
+
+pub(super) fn function<const N: usize>(name: &str, arguments: [ast::Expr; N]) -> ast::Expr {
+    let args = arguments.map(|argument| ast::FunctionArg::Unnamed(argument.into())).into();
+    ast::Expr::Function(ast::Function {
+        name: vec![ast::Ident::new(name)].into(),
         args: ast::FunctionArguments::List(ast::FunctionArgumentList {
             args,
             duplicate_treatment: None,
@@ -107,7 +115,7 @@ fn mark(value: &mut ast::Expr, call: &Call) {
         null_treatment: None,
         over: None,
         within_group: Vec::new(),
-    });
+    })
 }
 
 fn long_constant(expression: &ast::Expr) -> Option<ast::Expr> {

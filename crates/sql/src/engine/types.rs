@@ -91,7 +91,7 @@ pub(crate) fn convert_as(column: &ArrayRef, to: &Field, meant: &Field) -> Result
 }
 
 /// Arrow's usual cast turns a value that does not fit into null.
-pub(super) fn cast(column: &dyn Array, to: &DataType) -> Result<ArrayRef> {
+pub(crate) fn cast(column: &dyn Array, to: &DataType) -> Result<ArrayRef> {
     Ok(cast_with_options(column, to, &CastOptions { safe: false, ..CastOptions::default() })?)
 }
 
@@ -139,7 +139,7 @@ fn uuids(column: &ArrayRef, to: &DataType) -> Result<ArrayRef> {
     })
 }
 
-fn unit_ns(unit: TimeUnit) -> i128 {
+pub(crate) fn unit_ns(unit: TimeUnit) -> i128 {
     match unit {
         TimeUnit::Second => SECOND_NS,
         TimeUnit::Millisecond => 1_000_000,

@@ -7,7 +7,6 @@ use datafusion::arrow::array::{
     RecordBatchOptions, StructArray, new_null_array,
 };
 use datafusion::arrow::buffer::{NullBuffer, OffsetBuffer};
-use datafusion::arrow::compute::{CastOptions, cast_with_options};
 use datafusion::arrow::datatypes::{
     ArrowPrimitiveType, DataType, Decimal128Type, Decimal256Type, Fields, Float64Type, Int32Type, Int64Type, SchemaRef,
     UInt64Type, i256,
@@ -16,12 +15,13 @@ use datafusion::common::{exec_datafusion_err, plan_err};
 use datafusion::error::Result;
 
 use super::row::{self, END, NESTED, NULL, Row};
+use crate::engine::types;
 
 pub(super) fn cast(array: &ArrayRef, to: &DataType) -> Result<ArrayRef> {
     if array.data_type() == to {
         return Ok(array.clone());
     }
-    Ok(cast_with_options(array, to, &CastOptions { safe: false, ..CastOptions::default() })?)
+    types::cast(array, to)
 }
 
 pub(super) fn batch(schema: &SchemaRef, columns: Vec<ArrayRef>, rows: usize) -> Result<RecordBatch> {

@@ -122,6 +122,9 @@ impl<'g> Lowering<'_, 'g> {
     }
 
     fn filter(&self, mut flow: Flow<'g>, conditions: &[Expr]) -> Result<Flow<'g>> {
+        if conditions.is_empty() {
+            return Ok(flow);
+        }
         flow.facts.definition.extend(self.meanings_of(conditions)?);
         let condition = Formula::all(conditions, self.columns.schema(&flow.columns))?;
         Ok(Flow { edge: flow.edge.map(move |chunk| condition.filter(chunk)), ..flow })

@@ -13,7 +13,7 @@ use serde::Serialize;
 
 use super::stateful::{Stage, or_fail};
 use super::{Facts, Flow, Lowering};
-use crate::engine::failed;
+use crate::engine::{failed, types};
 use crate::views::arrays;
 use crate::views::edge::Edge;
 use crate::views::keys::Operator;
@@ -73,10 +73,8 @@ impl<'g> Lowering<'_, 'g> {
         let bounds = [(end, 0)].into_iter().chain(slide_ms.and(Some((start, size_ms)))).collect();
         stage.facts = Facts { only_appends: true, endless, bounds, ..stage.facts };
         let unit_ns = match self.columns.field(time).data_type() {
-            DataType::Timestamp(TimeUnit::Second, _) => 1_000_000_000,
-            DataType::Timestamp(TimeUnit::Microsecond, _) => 1000,
-            DataType::Timestamp(TimeUnit::Nanosecond, _) => 1,
-            _ => 1_000_000,
+            DataType::Timestamp(unit, _) => types::unit_ns(*unit),
+            _ => types::unit_ns(TimeUnit::Millisecond),
         };
         let rows = stage.events()?.map_with_time(move |time_ms, (key, row)| {
             (
