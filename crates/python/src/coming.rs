@@ -6,25 +6,49 @@ use std::sync::{Mutex, PoisonError};
 use millpond::Datum;
 use millpond_connector::rules::Rules;
 
+use crate::graph;
+
+/// What `_held.py` says of the state after a call.
+const HELD: i64 = 1;
+const LOST: i64 = 2;
+
+/// Takes a value, a state, and whether more values follow. Returns the result, a list with the new state, the timers, and where the state is.
+pub(crate) type Call<'a> = &'a dyn Fn(&Datum, &Datum, bool) -> Vec<Datum>;
+
 #[derive(Default)]
-pub(crate) struct Coming(Mutex<HashMap<Vec<u8>, usize>>);
+pub(crate) struct Coming(Mutex<HashMap<Vec<u8>, OfKey>>);
+
+#[derive(Default)]
+struct OfKey {
+    left: usize,
+    /// While Python holds the object: the last stored state, and the values since then.
+    held: Option<(Datum, Vec<Datum>)>,
+}
 
 impl Coming {
     /// Takes the keys of all records of a partition, in place of what a failed attempt has left.
     pub(crate) fn expect(&self, keys: impl Iterator<Item = Datum>) {
-        let mut counts = HashMap::new();
-        keys.for_each(|key| *counts.entry(key.as_bytes().to_vec()).or_insert(0) += 1);
+        let mut counts = HashMap::<_, OfKey>::new();
+        keys.for_each(|key| counts.entry(key.as_bytes().to_vec()).or_default().left += 1);
         self.0.lock().unwrap_or_else(PoisonError::into_inner).extend(counts);
     }
 
-    /// Counts off a record.
-    pub(crate) fn has_more_after(&self, key: &Datum) -> bool {
-        let mut counts = self.0.lock().unwrap_or_else(PoisonError::into_inner);
-        let Some(left @ 2..) = counts.get_mut(key.as_bytes()) else {
-            counts.remove(key.as_bytes());
-            return false;
-        };
-        *left -= 1;
-        Rules::of_batch() >= Rules::Third
+    /// Makes the call for a record. If that loses the object, the earlier calls compute the state again.
+    pub(crate) fn call(&self, key: &Datum, value: Datum, state: Datum, call: Call<'_>) -> Vec<Datum> {
+        let keys = || self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let (key, OfKey { left, mut held }) = keys().remove_entry(key.as_bytes()).unwrap_or_default();
+        let mut answer = call(&value, &state, left > 1 && Rules::of_batch() >= Rules::Third);
+        match (answer.last().and_then(Datum::as_i64), held.take()) {
+            (Some(HELD), before) => held.insert(before.unwrap_or((state, Vec::new()))).1.push(value),
+            (Some(LOST), Some((stored, values))) => {
+                let after = |state, value| graph::parts(&call(value, &state, false)[1]).pop().unwrap_or(state);
+                answer[1] = graph::list(&[values.iter().fold(stored, after)]);
+            }
+            _ => {}
+        }
+        if left > 1 {
+            keys().insert(key, OfKey { left: left - 1, held });
+        }
+        answer
     }
 }

@@ -91,7 +91,7 @@ pub(crate) fn apply<'g>(
             let function = node.function("function")?;
             let results =
                 by_key(input)?.map_values(Waiting).map_with_state(&name()?, move |time_ms, key, value, state| {
-                    keyed::map_with_state(&function, time_ms, key, value.map(|Waiting(value)| value), state, false)
+                    keyed::map_with_state(&function, time_ms, key, value.map(|Waiting(value)| value), state, None)
                 });
             Stream::Events(late.split(with_records(results, node)?, move |(key, Waiting(value))| pair((key, value))))
         }

@@ -73,9 +73,7 @@ pub(crate) fn apply<'g, K: KeyType>(
                 std::sync::Arc::new(move |keys: &[&K]| coming.expect(keys.iter().map(|key| key.datum()))) as _
             });
             let results = pairs.map_with_state_ahead(&name()?, ahead, move |time, key: &K, value, state| {
-                let key = key.datum();
-                let has_more = value.is_some() && coming.as_ref().is_some_and(|coming| coming.has_more_after(&key));
-                map_with_state(&function, time, &key, value, state, has_more)
+                map_with_state(&function, time, &key.datum(), value, state, coming.as_deref())
             });
             let results = node.set_duration(seeded::<K, _, _>(results, node, Ok)?, "timeout", DStream::timeout)?;
             return Ok(Stream::Records(with_options(node.set_flag(results, "timers", DStream::timers)?, node)?));
@@ -224,14 +222,22 @@ pub(crate) fn map_with_state(
     key: &Datum,
     value: Option<Datum>,
     state: &mut State<'_, Datum>,
-    has_more: bool,
+    coming: Option<&crate::coming::Coming>,
 ) -> Option<Datum> {
     let timer_ms = state.timer_ms().map_or_else(Datum::default, graph::count);
-    let is_timing_out = millpond::datum::Token::Bool(state.is_timing_out()).into();
-    let occasion = graph::list(&[graph::count(time.into()), timer_ms, is_timing_out, i64::from(has_more).into()]);
-    let (value, old) = (value.unwrap_or_default(), state.get().cloned().unwrap_or_default());
-    let answer = or_fail(function.of_values(["key", "value", "state", ""], [key, &value, &old, &occasion]));
-    let [result, changed, timers] = or_fail(graph::parts(&answer).try_into().map_err(|_| unknown("map_with_state")));
+    let (time, is_timing_out) = (time.into(), state.is_timing_out());
+    let call = |value: &Datum, old: &Datum, has_more: bool| {
+        let is_timing_out = millpond::datum::Token::Bool(is_timing_out).into();
+        let occasion = graph::list(&[graph::count(time), timer_ms.clone(), is_timing_out, i64::from(has_more).into()]);
+        graph::parts(&or_fail(function.of_values(["key", "value", "state", ""], [key, value, old, &occasion])))
+    };
+    let old = state.get().cloned().unwrap_or_default();
+    let mut answer = match (coming, value) {
+        (Some(coming), Some(value)) => coming.call(key, value, old, &call),
+        (_, value) => call(&value.unwrap_or_default(), &old, false),
+    };
+    answer.truncate(3);
+    let [result, changed, timers] = or_fail(answer.try_into().map_err(|_| unknown("map_with_state")));
     match graph::parts(&changed).pop() {
         Some(new) if new.is_null() => state.remove(),
         Some(new) => state.update(new),

@@ -88,6 +88,24 @@ def test_a_state_is_read_and_written_once_for_each_key_and_batch(keyed, keys, re
     assert test.state("models").get(1).values == list(range(-1, records))
 
 
+@pytest.mark.parametrize("size", [1, 2, 3, 12])
+def test_a_change_without_update_never_counts(keyed, size):
+    def pay(card, cents, state):
+        account = state.get() or Seen()
+        account.values.append(cents)
+        if sum(account.values) < 0:
+            return card, "refused"
+        state.update(account)
+        return card, sum(account.values)
+
+    test, payments = keyed(pay), [(card, cents) for cents in (10, -3, -50, -2, 1, -9) for card in "ab"]
+    for first in range(0, len(payments), size):
+        test.feed("in", payments[first : first + size]).tick()
+    for card in "ab":
+        assert [result for of, result in test.crash().tick().output("out") if of == card] == [10, 7, "refused", 5, 6, "refused"]
+        assert test.state("models").get(card).values == [10, -3, -2, 1]
+
+
 @pytest.mark.xfail(strict=True, raises=AssertionError, reason="only a state that was updated stays an object")
 def test_a_state_that_is_only_read_is_unpickled_once(keyed):
     test = keyed(remember).feed("in", [("a", 1)]).tick()

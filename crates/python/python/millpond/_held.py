@@ -10,6 +10,8 @@ from millpond.errors import _Held
 # Maximum number of objects of one operator. Further states are pickled for each record.
 _LIMIT = 1000
 _LEVELS = 3
+# Where the state is after a call, as in coming.rs. An object is lost if it may have changed without `update`.
+_STORED, _HELD, _LOST = range(3)
 
 
 def _has_pickle(state: Any, levels: int = _LEVELS) -> bool:
@@ -23,15 +25,19 @@ def _has_pickle(state: Any, levels: int = _LEVELS) -> bool:
 def holding(call: Callable[..., Any]) -> Callable[..., Any]:
     """Wraps a result of `with_state`. The engine has a number in place of the state, until the last record of the key."""
     objects: dict[int, Any] = {}
-    numbers = itertools.count()
+    numbers, always_updates = itertools.count(), True
 
     def run(key: Any, value: Any, state: Any, occasion: list[Any]) -> Any:
-        held = [objects.pop(state.number)] if type(state) is _Held else []
-        result, changed, timers = call(key, value, held[0] if held else state, occasion)
-        changed = changed or held
-        if occasion[-1] and changed and changed[0] is not None and len(objects) < _LIMIT and (held or _has_pickle(changed[0])):
+        nonlocal always_updates
+        was_held = type(state) is _Held
+        result, changed, timers = call(key, value, objects.pop(state.number) if was_held else state, occasion)
+        if was_held and not changed:
+            always_updates = False
+            return result, changed, timers, _LOST
+        can_hold = always_updates and occasion[-1] and changed and changed[0] is not None and len(objects) < _LIMIT
+        if can_hold and (was_held or _has_pickle(changed[0])):
             objects[number := next(numbers)] = changed[0]
-            changed = [_Held(number)]
-        return result, changed, timers
+            return result, [_Held(number)], timers, _HELD
+        return result, changed, timers, _STORED
 
     return run
