@@ -48,6 +48,12 @@ impl Deploy {
     fn replace(&self, py: Python<'_>, file: &[u8]) -> PyResult<String> {
         detached(py, || self.0.replace(file))
     }
+
+    /// Returns the version of a file, and the records that a test feeds for it.
+    fn test_records(&self, py: Python<'_>, file: &[u8]) -> PyResult<(String, Vec<Vec<u8>>)> {
+        let records = detached(py, || self.0.test_records(file))?;
+        Ok((self.0.version_of(file), records.into_iter().filter_map(|record| record.value).collect()))
+    }
 }
 
 /// The models of a graph, by name.

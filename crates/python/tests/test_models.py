@@ -167,7 +167,6 @@ def test_the_second_annotation_chooses_the_frame_and_operators_share_a_model(pon
     assert pond(build, edition=2).feed("values", [10]).tick().crash().tick().output("out") == [13]
 
 
-@pytest.mark.xfail(strict=True, raises=mp.RetryError, reason="a Pond replaces the source of the model's files")
 def test_a_model_is_replaced_in_a_pond(pond):
     deploy = deployed(1)
 

@@ -236,6 +236,12 @@ impl<M: Deployable> Deploy<M> {
         Ok(Update::pieces(file.as_ref()).map(record).collect())
     }
 
+    /// Returns what [`replace`](Self::replace) would. It is public for the Python package.
+    #[doc(hidden)]
+    pub fn version_of(&self, file: &[u8]) -> String {
+        version_of(file)
+    }
+
     /// Reads a model of an earlier program, whose initial model this one's may extend.
     fn stored(&self, file: &[u8], version: &str) -> Result<M> {
         let initial = &self.initial.model;

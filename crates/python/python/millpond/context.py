@@ -379,6 +379,8 @@ class StreamingContext:
                 raise ConfigurationError(_ONE_SOURCE)
             source["place"] = place
             source["channel"].disconnect()
+        for deploy in (node.pop("owner") for node in nodes if "owner" in node):
+            deploy._rig = rig
         self._plan.loop = loop
         _codec.forget_replaced_classes()
         parsers = _releases.for_start(self._plan.nodes, self._settings.get("input_rules"))

@@ -48,12 +48,17 @@ class Deploy(Generic[M]):
     ) -> None:
         self._name, self._load, self._lock = name, checked(load, "Deploy"), threading.Lock()
         self._loaded: dict[bytes, M] = {}
+        self._rig: _millpond.Rig | None = None
         topic = None if through is None else through._arguments
         self._native = _millpond.Deploy(name, self._checked(file), as_list(instead_of) or [], topic)
 
     def replace(self, file: File) -> str:
         """Loads a file of at most 30 MiB, blocks until it is durable, and returns its version. The next batch uses it."""
-        return self._native.replace(self._checked(file))
+        if self._rig is None:
+            return self._native.replace(self._checked(file))
+        version, pieces = self._native.test_records(self._checked(file))
+        self._rig.feed(f"{self._name}.files", [(None, piece, 0) for piece in pieces])
+        return version
 
     def _checked(self, file: File) -> bytes:
         content = pathlib.Path(file).read_bytes() if isinstance(file, str | os.PathLike) else bytes(memoryview(file))
@@ -77,5 +82,6 @@ class Deploy(Generic[M]):
         return {
             "model": self._name,
             "deploy": self._native,
+            "owner": self,
             "bind": lambda version, file: bind(Versioned(self._model(file), version)),
         }
