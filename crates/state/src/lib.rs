@@ -104,6 +104,7 @@ mod slot;
 mod snapshot;
 mod sort;
 mod spec;
+mod statistics;
 mod store;
 mod table;
 mod task;
@@ -142,7 +143,8 @@ pub use snapshot::{
 #[doc(hidden)]
 pub use spec::AnySpec;
 pub use spec::{Migrate, OperatorSpec};
-pub use store::{OperatorStatistics, ParallelFor, StateStore, on_this_thread};
+pub use statistics::OperatorStatistics;
+pub use store::{ParallelFor, StateStore, on_this_thread};
 pub use visit::Visit;
 #[doc(hidden)]
 pub use {place::Untyped, values::ValueType};

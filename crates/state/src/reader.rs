@@ -83,7 +83,7 @@ impl StateReader {
             ..StoreOptions::default()
         };
         let names: Vec<String> = manifest.operators.iter().map(|operator| operator.name.clone()).collect();
-        let database = Database::open(&live, &names, &options)?;
+        let database = Database::open(&live, &names, &[], &options)?;
         changes.into_iter().try_for_each(|(operator, files)| database.ingest(&operator, files))?;
         Ok(StateReader { database, shards: manifest.shards, operators: manifest.operators.clone() })
     }

@@ -86,21 +86,6 @@ pub(crate) struct Disk {
     pub(crate) changes: Vec<ChangeFile>,
 }
 
-/// Statistics of one operator, from [`StateStore::statistics`].
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub struct OperatorStatistics {
-    /// The name given by the user.
-    pub name: String,
-    /// Exact number of keys with a value, after the last finished task.
-    pub keys: u64,
-    /// Number of keys in memory.
-    pub resident_keys: u64,
-    /// Memory taken by those keys, in bytes.
-    pub resident_bytes: u64,
-    /// Size of the operator's table files in bytes.
-    pub table_bytes: u64,
-}
-
 impl StateStore {
     /// Deletes the live directory, recreates it from `snapshot` by linking its files, and opens it. Without a snapshot,
     /// the state is empty.
@@ -113,6 +98,17 @@ impl StateStore {
     /// then. [`Mismatch`](ErrorKind::Mismatch) if the backend, shards or partitions differ from those of the snapshot.
     /// Read and write errors.
     pub fn open(directory: &Path, snapshot: Option<&Snapshot>, options: StoreOptions) -> Result<StateStore> {
+        Self::open_for(&[], directory, snapshot, options)
+    }
+
+    /// Like [`open`](Self::open). Empty state opens the `expected` operators faster.
+    #[doc(hidden)]
+    pub fn open_for(
+        expected: &[&str],
+        directory: &Path,
+        snapshot: Option<&Snapshot>,
+        options: StoreOptions,
+    ) -> Result<StateStore> {
         options.validate()?;
         let mut stored = BTreeMap::new();
         if let Some(snapshot) = snapshot {
@@ -144,7 +140,7 @@ impl StateStore {
             snapshot.restore(&live.database())?;
         }
         let names: Vec<String> = stored.keys().cloned().collect();
-        let database = Database::open(&live.database(), &names, &options)?;
+        let database = Database::open(&live.database(), &names, expected, &options)?;
         if let Some(snapshot) = snapshot {
             snapshot
                 .restore_changes(&live.spill(), true)?
@@ -437,26 +433,6 @@ impl StateStore {
     pub fn show(&self, batch: u64) {
         let open = lock(&self.inner.operators).open.clone();
         open.iter().for_each(|operator| operator.show(batch));
-    }
-
-    /// Returns statistics of the open operators. Waits for running tasks, partition by partition.
-    pub fn statistics(&self) -> Result<Vec<OperatorStatistics>> {
-        let table_bytes = self.inner.shared.database.table_bytes()?;
-        let open = lock(&self.inner.operators).open.clone();
-        Ok(open
-            .iter()
-            .map(|core| {
-                let operator = &core.shared;
-                let (resident_keys, resident_bytes) = core.resident();
-                OperatorStatistics {
-                    name: operator.name.clone(),
-                    keys: operator.keys.load(Ordering::Relaxed).max(0) as u64,
-                    resident_keys,
-                    resident_bytes,
-                    table_bytes: table_bytes.get(&operator.name).copied().unwrap_or(0),
-                }
-            })
-            .collect())
     }
 
     /// Starts compactions, if [`defer_compaction`](StoreOptions::defer_compaction) is set.

@@ -10,7 +10,7 @@ pub(super) const YOUTH: Duration = Duration::from_secs(15);
 /// Number of runs from which a full checkpoint waits for a merge, and all later checkpoints wait behind it.
 pub(super) const STALLING_RUNS: usize = 64;
 /// Maximum sizes of tiny and of small runs. [`SIMILAR_RUNS`] tiny ones make a small one, and small ones are merged in about a second.
-const TINY_BYTES: u64 = 2 << 20;
+pub(super) const TINY_BYTES: u64 = 2 << 20;
 const SMALL_BYTES: u64 = 8 << 20;
 /// Number of tiny or of small runs that a young database merges.
 const SIMILAR_RUNS: usize = 5;

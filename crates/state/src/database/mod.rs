@@ -47,14 +47,16 @@ pub(crate) enum Database {
 }
 
 impl Database {
-    /// Opens or creates the database in `path`. `operators` lists the existing column families.
-    pub(crate) fn open(path: &Path, operators: &[String], options: &StoreOptions) -> Result<Self> {
+    /// Opens or creates the database in `path`. `operators` lists the existing column families, and `expected` those that may follow.
+    pub(crate) fn open(path: &Path, operators: &[String], expected: &[&str], options: &StoreOptions) -> Result<Self> {
         Ok(match options.backend {
             #[cfg(feature = "rocksdb")]
-            StateBackend::RocksDb => Database::Rocks(Box::new(RocksDatabase::open(path, operators, options)?)),
+            StateBackend::RocksDb => {
+                Database::Rocks(Box::new(RocksDatabase::open(path, operators, expected, options)?))
+            }
             #[cfg(not(feature = "rocksdb"))]
             StateBackend::RocksDb => {
-                let _ = operators;
+                let _ = (operators, expected);
                 return Err(Error::new(
                     ErrorKind::Mismatch,
                     "this program was built without RocksDB: enable the feature `rocksdb`, or keep the state in memory",

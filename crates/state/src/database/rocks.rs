@@ -1,8 +1,11 @@
 //! The only module that uses RocksDB: opening, sorted reads, scans, table files, hard links. RocksDB's WAL is disabled,
 //! because the engine's log is the source of truth. Flushes are atomic across column families.
+//!
+//! For each new column family and each changed setting, RocksDB writes, syncs and parses the settings of all families. So a new
+//! database creates its families at once, and those with tiny tables keep their settings.
 
 use super::exit::{Busy, ClosedBeforeExit};
-use super::merges::{Merges, STALLING_RUNS, YOUTH};
+use super::merges::{Merges, STALLING_RUNS, TINY_BYTES, YOUTH};
 use super::readers::Readers;
 use super::{EachRow, Found, Layout};
 use crate::error::{Error, ErrorKind, Result};
@@ -47,16 +50,19 @@ pub(crate) struct RocksDatabase {
     writes: WriteOptions,
     pub(super) readers: Readers,
     operators: Mutex<BTreeSet<String>>,
+    /// The families that were created in advance, and that no operator has taken yet.
+    spare: Mutex<BTreeSet<String>>,
     opened: Instant,
-    /// While the database is young: the settings of its operators.
+    /// The settings of the operators that do not have their final ones yet.
     merges: Mutex<BTreeMap<String, Merges>>,
     /// The operators whose compactions are allowed, but not needed yet.
     allowed: Mutex<BTreeMap<String, Layout>>,
 }
 
 impl RocksDatabase {
-    /// Opens or creates the database in `path`. `operators` lists the existing column families.
-    pub(crate) fn open(path: &Path, operators: &[String], options: &StoreOptions) -> Result<Self> {
+    /// Opens or creates the database in `path`. `operators` lists the existing column families. If there are none,
+    /// those that are `expected` are created.
+    pub(crate) fn open(path: &Path, operators: &[String], expected: &[&str], options: &StoreOptions) -> Result<Self> {
         let _busy = Busy::opening()?;
         write_current(path)?;
         let plain_options = family_options(options, Layout::Plain);
@@ -64,6 +70,8 @@ impl RocksDatabase {
         family_options.set_disable_auto_compactions(options.defer_compaction);
         let mut db_options = family_options.clone();
         db_options.create_if_missing(true);
+        // Otherwise, a missing family is damage.
+        db_options.create_missing_column_families(operators.is_empty());
         db_options.set_atomic_flush(true);
         db_options.increase_parallelism(options.background_threads.max(2) as i32);
         db_options.set_max_background_jobs(options.background_threads.max(2) as i32);
@@ -76,9 +84,11 @@ impl RocksDatabase {
         // Otherwise opening reads the properties of every table file.
         db_options.set_skip_stats_update_on_db_open(true);
         db_options.set_max_open_files(options.open_files_limit);
+        let spare = BTreeSet::from_iter(expected.iter().filter(|_| operators.is_empty()).map(|name| family_name(name)));
         let families = std::iter::once("default".to_string())
             .chain(operators.iter().map(|operator| family_name(operator)))
-            .map(|name| ColumnFamilyDescriptor::new(name, family_options.clone()));
+            .map(|name| ColumnFamilyDescriptor::new(name, family_options.clone()))
+            .chain(spare.iter().map(|name| ColumnFamilyDescriptor::new(name, of_new(&family_options))));
         let db = Db::open_cf_descriptors(&db_options, path, families)
             .map_err(|error| Error::database("open the database", path, error))?;
         let mut writes = WriteOptions::default();
@@ -93,6 +103,7 @@ impl RocksDatabase {
             writes,
             readers: Readers::default(),
             operators,
+            spare: Mutex::new(spare),
             opened,
             merges,
             allowed: Mutex::default(),
@@ -110,11 +121,11 @@ impl RocksDatabase {
     }
 
     pub(crate) fn create_operator(&self, operator: &str) -> Result<()> {
-        let mut options = self.family_options.clone();
-        set_merges(&mut options, Merges::FIRST);
-        self.db
-            .create_cf(family_name(operator), &options)
-            .map_err(|error| self.error(&format!("create the column family of `{operator}`"), error))?;
+        if !lock(&self.spare).remove(&family_name(operator)) {
+            self.db
+                .create_cf(family_name(operator), &of_new(&self.family_options))
+                .map_err(|error| self.error(&format!("create the column family of `{operator}`"), error))?;
+        }
         lock(&self.merges).insert(operator.to_owned(), Merges::FIRST);
         lock(&self.operators).insert(operator.to_owned());
         Ok(())
@@ -218,6 +229,12 @@ impl RocksDatabase {
 
     /// Flushes, and hard-links the current state into the new directory `to`.
     pub(crate) fn link(&self, to: &Path) -> Result<()> {
+        // A database opens only with the names of all its families.
+        let mut spare = lock(&self.spare);
+        while let Some(family) = spare.first() {
+            self.db.drop_cf(family).map_err(|error| self.error("drop an unused column family", error))?;
+            spare.pop_first();
+        }
         Checkpoint::new(&*self.db)
             .and_then(|checkpoint| checkpoint.create_checkpoint(to))
             .map_err(|error| self.error("link a checkpoint", error))
@@ -268,6 +285,14 @@ impl RocksDatabase {
             .map_err(|error| self.error("start compactions", error))
     }
 
+    /// Waits for the merge. If it fails, so does the next write.
+    fn merge_all(&self, operator: &str) -> Result<()> {
+        let mut options = rocksdb::CompactOptions::default();
+        options.set_exclusive_manual_compaction(false);
+        self.db.compact_range_cf_opt(&self.family(operator)?, None::<&[u8]>, None::<&[u8]>, &options);
+        Ok(())
+    }
+
     /// Adapts compactions to the age of the database and to its runs.
     pub(crate) fn steer_compaction(&self) -> Result<()> {
         let (mut merges, mut allowed) = (lock(&self.merges), lock(&self.allowed));
@@ -275,7 +300,9 @@ impl RocksDatabase {
             return Ok(());
         }
         let (tables, is_young) = (self.tables()?, self.opened.elapsed() < YOUTH);
-        for (operator, current) in merges.iter_mut() {
+        let is_tiny = |operator: &String| runs(&tables, operator).iter().sum::<u64>() <= TINY_BYTES;
+        let tiny = BTreeSet::from_iter(allowed.keys().filter(|operator| is_tiny(operator)).cloned());
+        for (operator, current) in merges.iter_mut().filter(|(operator, _)| !tiny.contains(*operator)) {
             let wanted = match *current {
                 _ if !is_young => Merges::USUAL,
                 Merges::FIRST => Merges::FIRST,
@@ -294,12 +321,14 @@ impl RocksDatabase {
                 *current = wanted;
             }
         }
-        if !is_young {
-            merges.clear();
-        }
-        // For each change, RocksDB writes, syncs and parses the settings of all operators. That would delay the first batches.
+        merges.retain(|operator, _| is_young || tiny.contains(operator));
         for (operator, layout) in allowed.clone() {
-            if !is_young || runs(&tables, &operator).len() >= Merges::USUAL.runs / 2 {
+            let runs = runs(&tables, &operator).len();
+            if tiny.contains(&operator) {
+                if runs >= Merges::USUAL.runs {
+                    self.merge_all(&operator)?;
+                }
+            } else if !is_young || runs >= Merges::USUAL.runs / 2 {
                 self.start_compaction(&operator, layout)?;
                 allowed.remove(&operator);
             }
@@ -373,6 +402,12 @@ fn family_options(options: &StoreOptions, layout: Layout) -> Options {
     family.set_level_zero_slowdown_writes_trigger(STALLING_RUNS as i32);
     family.set_level_zero_stop_writes_trigger(2 * STALLING_RUNS as i32);
     family
+}
+
+fn of_new(family: &Options) -> Options {
+    let mut options = family.clone();
+    set_merges(&mut options, Merges::FIRST);
+    options
 }
 
 fn set_merges(family: &mut Options, Merges { runs, widths, larger_percent }: Merges) {

@@ -146,6 +146,31 @@ fn the_first_merge_of_a_new_store_leaves_no_small_runs_behind() {
     assert_eq!(runs(&pond, &store), 1);
 }
 
+#[cfg(feature = "rocksdb")]
+#[test]
+fn expected_operators_with_tiny_tables_never_make_rocksdb_write_its_settings_again() {
+    let options = StoreOptions { shards: 8, partitions: 1, defer_compaction: true, ..StoreOptions::default() };
+    let pond = Pond::new(options.clone());
+    let settings = || {
+        let names = fs::read_dir(pond.live().join("db")).unwrap().map(|file| file.unwrap().file_name());
+        names.filter(|name| name.to_string_lossy().starts_with("OPTIONS")).max().unwrap()
+    };
+    let store = StateStore::open_for(&["counts", "unused"], &pond.live(), None, options).unwrap();
+    let first = settings();
+    let counts = store.operator(millpond_state::OperatorSpec::<u64>::new("counts", "count")).unwrap();
+    assert_eq!(settings(), first);
+    pond.save(&store, 1);
+    store.start_compaction().unwrap();
+    let (without_unused, keys) = (settings(), Vec::from_iter((0..2500).map(|key| key.to_string())));
+    for batch in 2..=14 {
+        put(&store, &counts, &keys.iter().map(|key| (key.as_str(), Some(batch))).collect::<Vec<_>>());
+        pond.save(&store, batch);
+    }
+    assert_eq!((settings(), runs(&pond, &store)), (without_unused, 2));
+    drop((store, counts));
+    assert_eq!(Vec::from_iter(read(&pond).into_values()), [14; 2500]);
+}
+
 /// Returns the number of table files after all merges.
 #[cfg(feature = "rocksdb")]
 fn runs(pond: &Pond, store: &StateStore) -> usize {
