@@ -228,6 +228,48 @@ def test_the_person_on_call_lists_the_records_skips_one_and_drops_a_state(tmp_pa
     assert lines_in(tmp_path / "out") == ["ada\tmany", "ada\t1", "ada\t3"]
 
 
+def in_state(key, value, state):
+    state.update((state.get() or 0) + 1)
+    if value:
+        state.set_timer(10_000)
+    return key, state.get()
+
+
+def in_collection(key, value, entries):
+    if isinstance(entries, mp.List):
+        entries.extend(range(100))
+    else:
+        entries.update((len(entries), 0) for _ in range(100))
+    return key, len(entries) // 100
+
+
+@pytest.mark.parametrize(
+    ("kind", "has_event_time"), [(mp.State, True), (mp.Map, True), (mp.Map, False), (mp.SortedMap, False), (mp.List, False)]
+)
+def test_an_order_drops_what_one_key_has_and_so_does_the_replay(tmp_path, kind, has_event_time):
+    def run(*pushed):
+        app, channel, pairs = application(checkpoint_interval=3600)
+        if has_event_time:
+            pairs = pairs.event_time("time", lambda pair: pair[1], out_of_orderness=0.5, in_silence="stand_still")
+        counts = pairs.map_with_state("it", in_state) if kind is mp.State else pairs.map_with_collection("it", kind, in_collection)
+        counts.sink("out", mp.FileSink("out"))
+        running = app.start()
+        for pair in pushed:
+            channel.push_blocking(pair)
+        processed(running)
+        running.stop()
+        lines = [line.split() for line in lines_in(tmp_path / "out")]
+        return ["".join(count for key, count in lines if key == name) for name in ("ada", "bob", "eve")]
+
+    run(("ada", 1000), ("bob", 1000), ("eve", 1000), ("ada", 2000))
+    for key in ("ada", "eve"):
+        command("forget", "pond", "it", key)
+    run(("ada", 3000), ("bob", 3000))
+    # Over event time, the second record of `ada` has waited for the watermark. The timer of `eve` is gone.
+    expected = ["11234", "123", "1"] if kind is mp.State else ["1123" if has_event_time else "1212", "12", "1"]
+    assert run(("ada", 4000), ("end", 20_000)) == expected
+
+
 def test_the_results_of_a_generator_are_passed_on_in_pieces_and_files_roll(tmp_path):
     (app, channel, counts), made = application(), [0]
 

@@ -122,7 +122,7 @@ impl Driver {
                 Order::Skip { source, .. } if is_due && !outside.obeys(source) => self.inputs.find(source).map(drop),
                 Order::Forget { operator, .. } if is_due && !outside.obeys(&format!("{operator}{FORGOTTEN}")) => {
                     Err(Error::configuration(format!(
-                        "no operator `{operator}` keeps one state for each key over batch time"
+                        "no operator `{operator}` keeps a state or a collection for each key"
                     )))
                 }
                 _ => Ok(()),

@@ -113,7 +113,7 @@ impl ProgramState {
     }
 
     fn open_operators(&mut self, batch: BatchTime, renamed: &[(String, String)]) -> Result<()> {
-        let (store, manifest, snapshot) = self.directory.open_state()?;
+        let (store, manifest, snapshot) = self.directory.open_state(&self.operators)?;
         self.stored_bytes = snapshot.manifest().bytes();
         if manifest.batch != batch {
             let directory = self.directory.name();

@@ -27,7 +27,7 @@ use crate::engine::base::actor::Runtime;
 use crate::engine::base::manifest::Manifest;
 use crate::engine::base::rules;
 use crate::engine::base::settings::{SHARDS, Settings};
-use crate::stream::{Fingerprint, GraphParts};
+use crate::stream::{AnyOperator, Fingerprint, GraphParts};
 use millpond_connector::cluster::TaskStorage;
 use millpond_connector::error::{Error, ErrorKind, Result};
 use millpond_connector::remedy::{CALL, ON_THE_BUILDER, THEN_CALL, Term, setting};
@@ -213,13 +213,25 @@ impl Directory {
         Error::new(error.kind(), format!("{}: {}{what}", self.name(), error.message()))
     }
 
+    fn store(
+        &self,
+        snapshot: Option<&Snapshot>,
+        operators: &[Arc<dyn AnyOperator>],
+    ) -> millpond_state::Result<StateStore> {
+        let tables = Vec::from_iter(operators.iter().flat_map(|operator| operator.tables()));
+        StateStore::open_for(&tables, &self.path.join("live"), snapshot, self.options.clone())
+    }
+
     /// Opens the state of the newest checkpoint in the live directory.
-    pub(crate) fn open_state(&mut self) -> Result<(StateStore, Manifest, Snapshot)> {
+    pub(crate) fn open_state(
+        &mut self,
+        operators: &[Arc<dyn AnyOperator>],
+    ) -> Result<(StateStore, Manifest, Snapshot)> {
         let snapshot = self
             .newest()?
             .ok_or_else(|| Error::new(ErrorKind::Restore, format!("{} has no checkpoint any more", self.name())))?;
         let manifest = Manifest::decode(snapshot.meta())?;
-        let store = StateStore::open(&self.path.join("live"), Some(&snapshot), self.options.clone());
+        let store = self.store(Some(&snapshot), operators);
         let store = store.map_err(|error| self.does_not_open(&snapshot, error))?;
         // Fails on file systems without modes.
         let _ = set_permissions(self.path.join("live"), Permissions::from_mode(PRIVATE));
@@ -258,7 +270,7 @@ impl Directory {
             sources: Vec::new(),
             accumulators: Default::default(),
         };
-        let store = StateStore::open(&self.path.join("live"), None, self.options.clone())?;
+        let store = self.store(None, &[])?;
         publish(&store, &*self.snapshots, &manifest)?;
         Ok(manifest)
     }
@@ -292,7 +304,7 @@ impl Directory {
     ) -> Result<Manifest> {
         let (store, manifest) = from.assemble(storage, settings, parts, &self.path.join(TRANSFER), |partitions| {
             self.options.partitions = partitions;
-            Ok(StateStore::open(&self.path.join("live"), None, self.options.clone())?)
+            Ok(self.store(None, &parts.operators)?)
         })?;
         publish(&store, &*self.snapshots, &manifest)?;
         Ok(manifest)

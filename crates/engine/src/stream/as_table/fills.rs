@@ -124,6 +124,10 @@ impl AnyOperator for Fill {
         marks.map_or(Ok(()), |marks| marks.open(store))
     }
 
+    fn tables(&self) -> Vec<&str> {
+        Vec::from_iter(self.marks.get().filter(|_| self.is_new.load(Ordering::Relaxed)).map(|marks| marks.name()))
+    }
+
     fn close(&self) {
         self.marks.get().into_iter().for_each(|marks| marks.close());
     }

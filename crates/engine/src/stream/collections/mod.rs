@@ -13,7 +13,7 @@ use millpond_connector::error::Result;
 use millpond_connector::time::BatchTime;
 use serde::{Deserialize, Serialize};
 
-use super::state::{Entered, Item, KeyType, PageTable, Pages, Part, Types};
+use super::state::{Entered, IsDropped, Item, KeyType, PageTable, Pages, Part, Types};
 use super::{AnyOperator, Graph};
 use crate::rdd::Value;
 
@@ -109,6 +109,16 @@ fn register_tree<R: Value, V: Value, C: 'static>(
     let operator: Arc<dyn AnyOperator> = table.clone();
     graph.add_operator(operator.clone());
     (Box::new(move |partition, batch| table.lock(partition, batch).map(wrap)), operator)
+}
+
+/// Empties the collections of a partition that an order names, and returns their keys.
+pub(super) fn sweep(mut collections: impl Stored, is_dropped: IsDropped<'_>) -> Result<Vec<Vec<u8>>> {
+    let keys = collections.pages().owners(&mut |key| is_dropped(key, &|| None))?;
+    for key in &keys {
+        collections.pages().select(key);
+        clear(&mut collections);
+    }
+    collections.commit().map(|()| keys)
 }
 
 fn clear(collection: &mut impl Stored) {

@@ -14,8 +14,8 @@ use crate::rdd::{Compute, Feed, Key, Keyed, Out};
 use crate::stream::DStream;
 use crate::stream::map_with_state::{FOREVER_MS, Output};
 use crate::stream::state::{
-    Entries, KeyedBatch, NEVER, Resumed, Row, RunHeader, Salts, StagedState, Stateful, Times, for_each_due,
-    for_each_looked_up,
+    Entries, KeyedBatch, KeyedState, NEVER, Resumed, Row, RunHeader, Salts, StagedState, Stateful, Times, for_each_due,
+    for_each_looked_up, forgets,
 };
 
 impl<'g, K: Key, V: Send + 'static> DStream<'g, (K, V)> {
@@ -55,6 +55,15 @@ impl<'g, K: Key, V: Send + 'static> DStream<'g, (K, V)> {
             .readable(name)
             .into_iter()
             .for_each(|readable| readable.set_collection(tables.clone(), std::any::type_name::<C>()));
+        forgets::<K>(
+            &graph,
+            name,
+            Box::new(move |env, partition, is_dropped| {
+                let keys = super::sweep(tables.lock(partition, env.batch)?, is_dropped)?;
+                let sizes = KeyedState::<K, CollectionSize>::of(&*sizes).opened()?.states;
+                sizes.remove_where(partition, &mut |key, _| Ok(keys.iter().any(|dropped| dropped == key)))
+            }),
+        );
         stream.operator = Some(values);
         stream
     }

@@ -13,9 +13,9 @@ use super::watermarks::END_MS;
 use crate::exec::blame::for_key;
 use crate::exec::{Effect, Task};
 use crate::rdd::{Key, Value};
-use crate::stream::collections::{Collection, Lock};
+use crate::stream::collections::{Collection, Lock, sweep};
 use crate::stream::outside::json;
-use crate::stream::state::{Part, Timeline};
+use crate::stream::state::{Part, Timeline, forgets};
 
 impl<'g, K: Key, V: Value> EventStream<'g, (K, V)> {
     /// Like [`DStream::map_with_collection`](crate::DStream::map_with_collection), with `f(time, key, value, collection)` called in
@@ -45,6 +45,13 @@ impl<'g, K: Key, V: Value> EventStream<'g, (K, V)> {
         let keys = types.expect("a keyed operator has keys").keys.clone();
         let (tables, values) = C::register(&results.records.graph, &format!("{name}/collection"), keys);
         lock.get_or_init(|| tables);
+        forgets::<K>(
+            &results.records.graph,
+            name,
+            Box::new(move |env, partition, is_dropped| {
+                sweep(lock.get().expect("it is set")(partition, env.batch)?, is_dropped).map(drop)
+            }),
+        );
         results.lates.iter().for_each(|lates| _ = lates.values.set(values.clone()));
         results.convert(|results| results.map(|(_, result)| result))
     }

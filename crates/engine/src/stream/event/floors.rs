@@ -45,6 +45,10 @@ impl AnyOperator for Floors {
         if self.table.is_in(store) { self.table.open(store) } else { Ok(()) }
     }
 
+    fn tables(&self) -> Vec<&str> {
+        Vec::new()
+    }
+
     fn close(&self) {
         self.table.close();
     }

@@ -36,8 +36,8 @@ use crate::stream::state::{
 /// The state of a key.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub(super) struct OfKey<S> {
-    state: S,
-    entered: Entered,
+    pub(super) state: S,
+    pub(super) entered: Entered,
 }
 
 /// What a partition remembers besides its keys.

@@ -1,14 +1,15 @@
 //! What each keyed operator over event time defines.
 
 use std::any::Any;
+use std::sync::Arc;
 
 use millpond_connector::error::Result;
 
 use crate::exec::Task;
 use crate::rdd::Value;
-use crate::stream::BatchRun;
 use crate::stream::outside::Due;
-use crate::stream::state::{Item, Overflow, Pages, Part};
+use crate::stream::state::{Item, Overflow, PageTable, Pages, Part};
+use crate::stream::{AnyOperator, BatchRun, Graph};
 
 /// Results with their times.
 pub(super) type Made<U> = Vec<(u64, U)>;
@@ -46,6 +47,9 @@ pub(super) trait Rules<V>: Send + Sync + 'static {
     fn pages() -> Vec<Vec<Part>> {
         Vec::new()
     }
+
+    /// Makes the operator obey orders to drop the state of a key. It gets its rows, and the pages of its second timeline.
+    fn obey(_: &Graph<'_>, _: Arc<dyn AnyOperator>, _: Arc<PageTable<Self::Second>>) {}
 
     /// Describes the settings that a stored state depends on. A start with others is refused.
     fn settings(&self) -> String;

@@ -150,16 +150,18 @@ impl<'g, K: Key, V: Send + 'static> EventStream<'g, (K, V)> {
                 stands_still: stands_still.clone(),
             })
         });
-        if let Some(types) = results.operator.as_ref().and_then(|operator| operator.stored_types()) {
+        if let Some(operator) = &results.operator
+            && let Some(types) = operator.stored_types()
+        {
             types.set_parts(R::parts());
             let mut used = R::pages().into_iter().map(|parts| Some(types.followed_at(parts)));
             if let Some(types) = used.next() {
                 graph.add_operator(pages.0.get_or_init(|| PageTable::overflow(name, types)).clone());
             }
             if let Some(types) = used.next() {
-                graph.add_operator(
-                    pages.1.get_or_init(|| PageTable::overflow(&format!("{name}/second"), types)).clone(),
-                );
+                let second = pages.1.get_or_init(|| PageTable::overflow(&format!("{name}/second"), types));
+                graph.add_operator(second.clone());
+                R::obey(&graph, operator.clone(), second.clone());
             }
         }
         graph.add_parameter(&results.label, R::KIND, &settings);

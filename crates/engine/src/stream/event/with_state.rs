@@ -4,6 +4,7 @@ use std::collections::VecDeque;
 use std::marker::PhantomData;
 use std::sync::Arc;
 
+use crate::exec::Effect;
 use crate::exec::blame::for_key;
 use crate::stream::outside::json;
 use millpond_connector::codec;
@@ -11,11 +12,13 @@ use millpond_connector::error::Result;
 use serde::{Deserialize, Serialize};
 
 use super::EventStream;
+use super::keyed::OfKey;
 use super::rules::{CallOf, Holds, Rules};
 use super::watermarks::END_MS;
 use crate::rdd::{Key, Value};
 use crate::stream::map_with_state::{Change, State, TimerChange, check_timers};
-use crate::stream::state::{Part, Timeline};
+use crate::stream::state::{KeyedState, PageTable, Part, Timeline, forgets};
+use crate::stream::{AnyOperator, Graph};
 
 impl<'g, K: Key, V: Value> EventStream<'g, (K, V)> {
     /// Calls `f(time, key, Some(record), state)` for the records of each key, in the order of their times. Each record waits until the
@@ -142,6 +145,33 @@ where
     fn pages() -> Vec<Vec<Part>> {
         // Pages have no states, but a migration of the states is not meant for the records.
         vec![vec![Part::at::<S>(&["state"]), Part::waiting_at::<V>(&["Leaf", "*", "1"])], Vec::new()]
+    }
+
+    /// The records that wait for the watermark stay, and meet an empty state.
+    fn obey(graph: &Graph<'_>, operator: Arc<dyn AnyOperator>, timers: Arc<PageTable<u64>>) {
+        let name = operator.name().to_owned();
+        forgets::<K>(
+            graph,
+            &name,
+            Box::new(move |env, partition, is_dropped| {
+                let mut rows = KeyedState::<K, OfKey<Self::State>>::of(&*operator).plain()?.partition(partition);
+                let mut pages = timers.lock(partition, env.batch).ok();
+                rows.visit_all(|row| -> Result<()> {
+                    let Some(state) = row.get().and_then(|row| row.state.state.as_ref()) else { return Ok(()) };
+                    if is_dropped(row.key(), &|| json(state))?
+                        && let Some(mut of_key) = row.take()
+                    {
+                        pages.iter_mut().for_each(|pages| pages.select(row.key()));
+                        Timeline::new(&mut of_key.state.timers_ms, &mut pages).drain(|_| true, drop);
+                        of_key.state.state = None;
+                        row.put(Some(of_key).filter(|of_key| !of_key.entered.is_empty()));
+                    }
+                    Ok(())
+                })?;
+                pages.map_or(Ok(()), |pages| Box::new(pages).keep())?;
+                Ok(rows.commit_task()?)
+            }),
+        );
     }
 
     fn settings(&self) -> String {

@@ -21,21 +21,40 @@ pub(crate) const FORGOTTEN: &str = "/forgotten";
 /// Shows a state as JSON.
 type ShowState = fn(&dyn Any) -> Option<Vec<u8>>;
 
-pub(super) fn obey_orders<K: Key, S: Value>(graph: &Graph<'_>, name: &Arc<str>, keyed: Arc<AnyKeyed>) {
-    obey(graph, name, keyed, show_key::<K>, |state| json(state.downcast_ref::<S>()?));
+/// Gets an encoded key and a way to show its state, and says whether to drop that.
+pub(crate) type IsDropped<'a> = &'a mut dyn FnMut(&[u8], &dyn Fn() -> Option<Vec<u8>>) -> Result<bool>;
+
+/// Asks about each key of a partition, and drops its state as a task of its own.
+type Sweep = Box<dyn Fn(&RddEnv, usize, IsDropped<'_>) -> Result<()> + Send + Sync>;
+
+/// Makes an operator obey these orders.
+pub(crate) fn forgets<K: Key>(graph: &Graph<'_>, name: &str, sweep: Sweep) {
+    obey(graph, &name.into(), show_key::<K>, sweep);
+}
+
+/// Like [`forgets`], for one state and its timers over batch time.
+pub(super) fn obey_orders<K: Key, S: Value>(graph: &Graph<'_>, name: &str, keyed: Arc<AnyKeyed>) {
+    forgets::<K>(graph, name, of_states(keyed, |state| json(state.downcast_ref::<S>()?)));
+}
+
+fn of_states(keyed: Arc<AnyKeyed>, show_state: ShowState) -> Sweep {
+    Box::new(move |env, partition, is_dropped| {
+        let opened = keyed.opened()?;
+        opened.states.remove_where(partition, &mut |key, row| {
+            let is_dropped = is_dropped(key, &|| row.and_then(keyed.rows().1).and_then(show_state))?;
+            if let Some(timers) = opened.timers.as_ref().filter(|_| is_dropped) {
+                drop_timers(timers, &keyed.timer_pages, env, partition, key)?;
+            }
+            Ok(is_dropped)
+        })
+    })
 }
 
 fn show_key<K: Key>(key: &[u8]) -> Result<Option<Json>> {
     Ok(serde_json::to_value(codec::decode::<K>(key)?).ok())
 }
 
-fn obey(
-    graph: &Graph<'_>,
-    name: &Arc<str>,
-    keyed: Arc<AnyKeyed>,
-    show_key: fn(&[u8]) -> Result<Option<Json>>,
-    show_state: ShowState,
-) {
+fn obey(graph: &Graph<'_>, name: &Arc<str>, show_key: fn(&[u8]) -> Result<Option<Json>>, sweep: Sweep) {
     let (outside, part, operator) = (graph.outside(), format!("{name}{FORGOTTEN}"), name.clone());
     graph.obey(
         &part.clone(),
@@ -45,26 +64,14 @@ fn obey(
                 outside.skipped(&part)?.iter().filter(|one| one.strand.1 == env.batch).map(|one| one.index),
             );
             for partition in (0..env.partitions).filter(|_| !orders.is_empty() || !recorded.is_empty()) {
-                let opened = keyed.opened()?;
-                opened.states.remove_where(partition, &mut |key, row| {
+                sweep(env, partition, &mut |key, state| {
                     let shown = show_key(key)?;
                     let order =
                         shown.as_ref().and_then(|shown| orders.iter().find(|order| names(&order.origins[0], shown)));
                     order.map_or(Ok(()), |order| {
-                        record(
-                            &outside,
-                            order,
-                            &operator,
-                            env,
-                            key,
-                            [json(&shown), row.and_then(keyed.rows().1).and_then(show_state)],
-                        )
+                        record(&outside, order, &operator, env, key, [json(&shown), state()])
                     })?;
-                    let is_dropped = order.is_some() || recorded.contains(&hash::key_hash(key));
-                    if let Some(timers) = opened.timers.as_ref().filter(|_| is_dropped) {
-                        drop_timers(timers, &keyed.timer_pages, env, partition, key)?;
-                    }
-                    Ok(is_dropped)
+                    Ok(order.is_some() || recorded.contains(&hash::key_hash(key)))
                 })?;
             }
             Ok(())

@@ -40,7 +40,7 @@ pub(crate) struct Timed<S> {
 /// The operator's state in an open store.
 #[derive(Clone)]
 pub(crate) struct Opened {
-    pub(super) states: States,
+    pub(crate) states: States,
     timeout_ms: Option<u64>,
     pub(crate) times: Option<Operator<Row>>,
     /// Set if the program uses timers.
@@ -157,6 +157,11 @@ impl<K: Key, S: Value> KeyedState<K, S> {
             any: AnyKeyed::new(ValueType::of::<S>(), AnySpec::set_keys::<K>, name, kind, types, timeouts),
             initial: Initial::default(),
         })
+    }
+
+    /// Returns the operator of a stream that `keyed_operator` has made with these types.
+    pub(crate) fn of(operator: &dyn AnyOperator) -> &Self {
+        operator.keyed().and_then(|keyed| keyed.downcast_ref()).expect("the operator has these keys and states")
     }
 
     /// Prepares a partition without a timeout: stores the initial state in the operator's first batch and updates the
@@ -321,6 +326,14 @@ impl<K: Key, S: Value> AnyOperator for KeyedState<K, S> {
 
     fn open(&self, store: &StateStore) -> Result<()> {
         self.open_with(store, self.initial.is_given())
+    }
+
+    fn tables(&self) -> Vec<&str> {
+        match (self.has_timers.get(), self.timeout_ms.get()) {
+            (Some(()), _) => vec![&self.name, self.times.name(), self.timers.name(), self.timer_pages.name()],
+            (_, Some(_)) => vec![&self.name, self.times.name()],
+            _ => vec![&self.name],
+        }
     }
 
     fn close(&self) {

@@ -32,7 +32,7 @@ use millpond_connector::error::{Error, ErrorKind, Result};
 use super::DStream;
 
 pub(crate) use batch::KeyedBatch;
-pub(crate) use forget::FORGOTTEN;
+pub(crate) use forget::{FORGOTTEN, IsDropped, forgets};
 pub(crate) use heritage::{Heritage, Parent, Rows, Share};
 pub(crate) use initial::GivenStates;
 pub(crate) use key_types::KeyType;
@@ -52,6 +52,10 @@ pub(crate) trait AnyOperator: Send + Sync {
     fn name(&self) -> &str;
     fn open(&self, store: &StateStore) -> Result<()>;
     fn close(&self);
+    /// Returns the tables that it usually opens in a new store.
+    fn tables(&self) -> Vec<&str> {
+        vec![self.name()]
+    }
     /// Returns what it knows about the program's types, if it stores values of them.
     fn stored_types(&self) -> Option<&Types> {
         None

@@ -133,6 +133,20 @@ pub(crate) struct Pages<T: Item> {
 }
 
 impl<T: Item> Pages<T> {
+    /// Returns the encoded keys that have items, and that pass a test.
+    pub(crate) fn owners(&mut self, is_wanted: &mut dyn FnMut(&[u8]) -> Result<bool>) -> Result<Vec<Vec<u8>>> {
+        let mut owners = Vec::new();
+        self.rows.visit_all(|row| {
+            if let Some((owner, ROOT)) = codec::take::<(Vec<u8>, PageId)>(&mut row.key())
+                && is_wanted(&owner)?
+            {
+                owners.push(owner);
+            }
+            Ok::<_, Error>(())
+        })?;
+        Ok(owners)
+    }
+
     pub(crate) fn new(rows: PartitionGuard<PageOf<T>>, batch: BatchTime) -> Self {
         let (owner, key, path, newest) = (Vec::new(), Vec::new(), Vec::new(), (batch.as_ms(), 0));
         Pages { rows, owner, prefix: None, key, newest, path, covered: 0..0, len: None, has_changed: false }
