@@ -1,5 +1,6 @@
 """The operators within a batch and over windows by arrival."""
 
+import decimal
 import operator
 import re
 import time
@@ -148,3 +149,22 @@ def test_a_transform_can_get_the_batches_that_were_missed(tmp_path):
     times = sorted(int(re.search(r"\d{13}", batch.name)[0]) for batch in (tmp_path / "out").glob("[!._]*"))
     assert len(times) > 6
     assert times == list(range(times[0], times[-1] + 1, 50))
+
+
+def test_the_results_of_one_record_pass_each_step_together():
+    def add(line):
+        line[0]["total"] += line[1]
+        return line[0]
+
+    def totals(orders):
+        return orders.flat_map(lambda order: ((order, cents) for cents in (1, 2, 3))).map(add).map(lambda order: order["total"])
+
+    assert outputs(totals, [{"total": 0}] * 500) == [[6] * 1500]
+
+
+def test_the_precision_of_a_paused_generator_does_not_apply_to_later_steps():
+    def thirds(count):
+        with decimal.localcontext(decimal.Context(prec=3)):
+            yield from (decimal.Decimal(1) / 3 for _ in range(count))
+
+    assert outputs(lambda counts: counts.flat_map(thirds).map(lambda third: str(third + 1000)), [600]) == [["1000.333"] * 600]

@@ -1,5 +1,6 @@
 """Wraps the user's functions for the engine. Neighbouring functions of single records become one function of a list."""
 
+import contextvars
 import functools
 import inspect
 import re
@@ -22,6 +23,7 @@ InPieces = Callable[[list[Any]], Iterator[list[Any]]]
 # The engine gets control back after about this time, or this number of results of `flat_map`.
 _SLICE_SECONDS = 0.005
 _PIECE_RECORDS = 256
+_RULES_WITH_PIECES = 3
 
 
 def checked(function: Any, operator: str) -> Any:
@@ -67,24 +69,26 @@ def _flat_map(function: Function, records: list[Any]) -> list[Any]:
 
 
 def _flat_pieces(function: Function, records: list[Any]) -> Iterator[list[Any]]:
+    """The results of a record may share objects, so where they are divided depends on that record alone."""
     results: list[Any] = []
     for record in records:
         try:
             parts = function(record)
-            if type(parts) is list:
-                results += parts
-                if len(results) < _PIECE_RECORDS:
-                    continue
-                parts = ()
-            elif parts is None:
-                raise TypeError("the function of flat_map has returned None. Return an iterable, which may be empty")
-            rest = iter(in_order(parts))
-            results += islice(rest, _PIECE_RECORDS)
-            while len(results) >= _PIECE_RECORDS:
-                yield results
-                results = list(islice(rest, _PIECE_RECORDS))
+            if type(parts) is not list:
+                if parts is None:
+                    raise TypeError("the function of flat_map has returned None. Return an iterable, which may be empty")
+                size = None if isinstance(parts, tuple) or _millpond.rules_of_batch() < _RULES_WITH_PIECES else _PIECE_RECORDS
+                # What a paused generator has set, such as the precision of decimals, must not apply to later steps.
+                rest, context = iter(in_order(parts)), contextvars.copy_context()
+                while len(parts := context.run(list, islice(rest, size))) == size:
+                    yield results + parts
+                    results = []
+            results += parts
         except Exception as error:
             raise _RecordFailed(record) from error
+        if len(results) >= _PIECE_RECORDS:
+            yield results
+            results = []
     yield results
 
 
@@ -179,13 +183,28 @@ def in_slices(function: OfList) -> InPieces:
     return lambda records: map(function, slices(records))
 
 
-def fuse_in_pieces(steps: Sequence[Step], *, has_keys: bool) -> InPieces:
+def _step_by_step(steps: Sequence[Step], has_keys: bool) -> InPieces:
+    """Each step ends before the next begins. Empty pieces give the engine control meanwhile."""
+    functions = [in_slices(step.of_list(has_keys)) for step in steps]
+
+    def run(records: list[Any]) -> Iterator[list[Any]]:
+        for function in functions:
+            parts, records = function(records), []
+            for part in parts:
+                records += part
+                yield []
+        yield records
+
+    return run
+
+
+def fuse_in_pieces(steps: Sequence[Step], *, has_keys: bool, share_objects: bool = False) -> InPieces:
     """Like `fuse`, but the results of a `flat_map` never have to be in memory together."""
     at = next((at for at, step in enumerate(steps) if step.kind == "flat_map" and step.can_be_split), len(steps))
-    before = in_slices(fuse(steps[:at], has_keys=has_keys))
+    before = _step_by_step(steps[:at], has_keys) if share_objects else in_slices(fuse(steps[:at], has_keys=has_keys))
     if at == len(steps):
         return before
-    after = fuse_in_pieces(steps[at + 1 :], has_keys=has_keys) if steps[at + 1 :] else None
+    after = fuse_in_pieces(steps[at + 1 :], has_keys=has_keys, share_objects=True) if steps[at + 1 :] else None
 
     def run(records: list[Any]) -> Iterator[list[Any]]:
         for part in before(records):
