@@ -106,6 +106,23 @@ def test_a_change_without_update_never_counts(keyed, size):
         assert test.state("models").get(card).values == [10, -3, -2, 1]
 
 
+def test_a_state_never_shares_objects_with_a_template_or_within_itself(keyed):
+    template = Seen()
+
+    def shop(_, item, state):
+        own = state.get() or {"seen": template, "cart": [], "saved": []}
+        if item == "save":
+            own["saved"] = own["cart"]
+        elif item != "open":
+            own["seen"].values.append(item)
+            own["cart"].append(item)
+        state.update(own)
+
+    test = keyed(shop).feed("in", [(key, item) for key in "ab" for item in ("open", 1, "save", 2)]).tick()
+    for own in map(test.state("models").get, "ab"):
+        assert (own["seen"].values, own["saved"]) == ([1, 2], [1])
+
+
 @pytest.mark.xfail(strict=True, raises=AssertionError, reason="only a state that was updated stays an object")
 def test_a_state_that_is_only_read_is_unpickled_once(keyed):
     test = keyed(remember).feed("in", [("a", 1)]).tick()

@@ -2,7 +2,11 @@
 
 import itertools
 from collections.abc import Callable
+from datetime import date, time, timedelta
+from enum import Enum
+from numbers import Number
 from typing import Any
+from uuid import UUID
 
 from millpond import _codec
 from millpond.errors import _Held
@@ -10,16 +14,29 @@ from millpond.errors import _Held
 # Maximum number of objects of one operator. Further states are pickled for each record.
 _LIMIT = 1000
 _LEVELS = 3
+_IMMUTABLE = (type(None), Number, str, bytes, date, time, timedelta, UUID, Enum, frozenset)
 # Where the state is after a call, as in coming.rs. An object is lost if it may have changed without `update`.
 _STORED, _HELD, _LOST = range(3)
 
 
-def _has_pickle(state: Any, levels: int = _LEVELS) -> bool:
+def _mutable_parts(state: Any, levels: int = _LEVELS) -> list[Any]:
+    """Returns the objects in a state that can change. A new object stands for those that are nested too deeply."""
     if type(state) in _codec.PICKLED:
-        return True
+        return [state]
+    if isinstance(state, _IMMUTABLE):
+        return []
+    if levels == 0:
+        return [object()]
     fields = (getattr(state, name, None) for name in _codec.fields_of(type(state)) or ())
     parts = state.values() if isinstance(state, dict) else state if isinstance(state, tuple | list) else fields
-    return levels > 1 and any(_has_pickle(part, levels - 1) for part in parts)
+    own = [] if isinstance(state, tuple) or levels == _LEVELS else [state]
+    return own + [inner for part in parts for inner in _mutable_parts(part, levels - 1)]
+
+
+def _is_private(state: Any, decoded: list[Any]) -> bool:
+    """Returns whether a state has only parts that were decoded for it, each once. Others may be shared, and need a copy."""
+    parts = _mutable_parts(state)
+    return len({*map(id, parts)} & {*map(id, decoded)}) == len(parts) and any(type(part) in _codec.PICKLED for part in parts)
 
 
 def holding(call: Callable[..., Any]) -> Callable[..., Any]:
@@ -30,12 +47,13 @@ def holding(call: Callable[..., Any]) -> Callable[..., Any]:
     def run(key: Any, value: Any, state: Any, occasion: list[Any]) -> Any:
         nonlocal always_updates
         was_held = type(state) is _Held
-        result, changed, timers = call(key, value, objects.pop(state.number) if was_held else state, occasion)
+        state = objects.pop(state.number) if was_held else state
+        decoded = _mutable_parts(state) if always_updates and occasion[-1] else []
+        result, changed, timers = call(key, value, state, occasion)
         if was_held and not changed:
             always_updates = False
             return result, changed, timers, _LOST
-        can_hold = always_updates and occasion[-1] and changed and changed[0] is not None and len(objects) < _LIMIT
-        if can_hold and (was_held or _has_pickle(changed[0])):
+        if decoded and changed and len(objects) < _LIMIT and _is_private(changed[0], decoded):
             objects[number := next(numbers)] = changed[0]
             return result, [_Held(number)], timers, _HELD
         return result, changed, timers, _STORED
