@@ -355,3 +355,8 @@ def test_a_sorted_map_does_not_ignore_the_order_of_a_class():
 def test_a_distinct_count_has_no_migration():
     with pytest.raises(TypeError, match="does not keep its values"):
         outputs(lambda pairs: pairs.count_distinct_by_key("s").schema(2, str), [])
+
+
+def test_a_top_sorts_its_initial_state():
+    found = outputs(lambda pairs: pairs.top_by_key("s", 3).initial_state({"a": [1, 7, 9]}), [("a", 5)])
+    assert found == [[("a", [9, 7, 5])]]

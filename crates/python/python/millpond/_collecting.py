@@ -106,6 +106,7 @@ class Collecting(Generic[T]):
     ) -> DStream[tuple[K, list[V]]]:
         """Keeps the `n` greatest values of each key, or those with the greatest results of `by`. Returns them for each key of a batch."""
         merge = best(n, by)
-        tops: DStream[Any] = self._pairs().update_active_by_key(name, lambda values, kept: merge(kept or [], values))
+        # An initial state, or one of another `by`, need not be sorted.
+        tops: DStream[Any] = self._pairs().update_active_by_key(name, lambda values, kept: merge([], [*(kept or ()), *values]))
         tops._node.arguments["top"] = n
         return tops
