@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use millpond::prelude::*;
-use millpond::source::{Csv, Quotes};
+use millpond::source::{Csv, DecimalMark, Quotes};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
@@ -36,6 +36,12 @@ impl Row for Payment {
     }
 }
 
+impl Row for (u32, f64) {
+    fn line(self) -> String {
+        self.1.to_string()
+    }
+}
+
 fn run<T: Row>(app: &App, way: Way, csv: Csv) -> Outcome {
     let files = FileSource::directory(app.path("in")).existing_files(true).quiet_time(Duration::ZERO);
     let context = app.builder(way).task_attempts(1).recovery_attempts(0).open(|graph| {
@@ -56,6 +62,19 @@ fn undoubted(outcome: Outcome) -> String {
     let (doubts, output) = outcome.unwrap();
     assert_eq!(doubts, Vec::new());
     output
+}
+
+#[test]
+fn guessed_decimal_mark() {
+    let amounts = |way, csv| read::<(u32, f64)>(way, csv, "id\tamount\n1\t1.250\n2\t980\n");
+    let (guessed, prevented) = three_ways(Doubt::GUESSED_DECIMAL_MARK, "in", 1, |way| {
+        amounts(way, Csv::new()).or_else(|error| Ok((Vec::new(), error.to_string())))
+    });
+    assert_eq!(guessed, "1.25\n980\n");
+    assert!(format!("{prevented:?}").contains("Set `decimal_mark`"), "{prevented:?}");
+    assert_eq!(undoubted(amounts(Way::With, Csv::new().decimal_mark(DecimalMark::Comma))), "1250\n980\n");
+    let clear = read::<(u32, f64)>(Way::With, Csv::new(), "id\tamount\n1\t0.125\n2\t1.5\n");
+    assert_eq!(undoubted(clear), "0.125\n1.5\n");
 }
 
 #[test]

@@ -251,7 +251,9 @@ def test_an_order_drops_what_one_key_has_and_so_does_the_replay(tmp_path, kind, 
         app, channel, pairs = application(checkpoint_interval=3600)
         if has_event_time:
             pairs = pairs.event_time("time", lambda pair: pair[1], out_of_orderness=0.5, in_silence="stand_still")
-        counts = pairs.map_with_state("it", in_state) if kind is mp.State else pairs.map_with_collection("it", kind, in_collection)
+        counts = (
+            pairs.map_with_state("it", in_state) if kind is mp.State else pairs.map_with_collection("it", kind, in_collection)
+        )
         counts.sink("out", mp.FileSink("out"))
         running = app.start()
         for pair in pushed:

@@ -162,9 +162,9 @@ class Parser(_parse.Parser):
         for (read, error), (classes, samples) in zip(readings, _READINGS, strict=True):
             tries = samples if read is None else [] if read == text else [read]
             if any(isinstance(self._tried(field, one)[1], classes) for one in tries):
-                if read is None:
+                if read is None and self._tried(field, text)[1] != text:
                     raise ValueError(error)
-                return read
+                return text if read is None else read
         return text
 
     def _strict(self, field: Field, text: Any, is_time: bool) -> Any:

@@ -3,6 +3,7 @@
 use std::borrow::Cow;
 use std::fmt::Display;
 
+use millpond_connector::doubt::{Doubt, Doubts};
 use millpond_connector::rules::Rules;
 
 use super::settings::{Csv, DecimalMark};
@@ -96,11 +97,27 @@ impl<'a> Cell<'a> {
     #[inline]
     pub fn number(self) -> Result<Cow<'a, str>, &'static str> {
         let (mark, separator) = (self.notation.csv.decimal_mark, self.notation.separator);
-        let has_point = mark.map_or(separator != b';', |mark| mark == DecimalMark::Point);
+        let has_point = match (mark, separator) {
+            (Some(mark), _) => mark == DecimalMark::Point,
+            (None, b',') => true,
+            (None, b';') => false,
+            (None, _) => !matches!(self.text.trim().as_bytes(), [.., b'.', _, _, _]) || self.guesses_point(),
+        };
         if self.text.bytes().all(|byte| byte.is_ascii_digit() || byte == b'-' || (has_point && byte == b'.')) {
             return Ok(Cow::Borrowed(self.text));
         }
         self.number_with_marks(has_point)
+    }
+
+    /// Programs and spreadsheets both write tabs, so `1.250` has two readings there.
+    fn guesses_point(self) -> bool {
+        if self.number_with_marks(false).is_ok() || self.number_with_marks(true).is_err() {
+            return true;
+        }
+        let guesses = !Doubt::GUESSED_DECIMAL_MARK.is_prevented();
+        let detail = format!("a point before three digits in column `{}` counts as a decimal mark", self.column.name);
+        Doubts::here().note(Doubt::GUESSED_DECIMAL_MARK, guesses.into(), detail);
+        guesses
     }
 
     /// `prefers_point` decides `1.250` if no mark is set.

@@ -23,8 +23,11 @@ impl<'a> Cell<'a> {
         if let [_, _, _, _, b'-', _, _, b'-', _, _] | [_, _, _, _, b'-', _, _, b'-', _, _, b'T', ..] = text.as_bytes() {
             return Ok(Cow::Borrowed(text));
         }
-        if matches!(text.as_bytes(), [_, _, _, _, b'-', _, _, b'-', _, _, b'-', _, _, b':', _, _])
-            && Rules::of_batch() >= Rules::Third
+        if matches!(
+            text.as_bytes(),
+            [_, _, _, _, b'-', _, _, b'-', _, _, b'-', _, _, b':', _, _]
+                | [_, _, _, _, b'-', _, _, b'-', _, _, b' ', b'-', _, _, b':', _, _]
+        ) && Rules::of_batch() >= Rules::Third
         {
             return Err("its end may be a time or an offset. Set `date_format`");
         }
