@@ -14,7 +14,7 @@ use datafusion::logical_expr::{
     TypeSignature, Volatility,
 };
 
-use super::{decimal, types};
+use super::{decimal, times, types};
 
 static ANY: Signature =
     Signature { type_signature: TypeSignature::VariadicAny, volatility: Volatility::Immutable, parameter_names: None };
@@ -41,6 +41,8 @@ pub(super) enum Call {
     Decimal(Operator),
     /// Arithmetic on any two integers, with a signed result.
     Signed(Operator),
+    /// An interval times an integer.
+    Repeated,
 }
 
 impl Call {
@@ -60,6 +62,7 @@ impl Call {
                 .map_err(|error| super::external(super::failed(error).context(format!("column `{}`", field.name())))),
             Call::Convert(_) | Call::Untyped | Call::AsNumber | Call::AsText | Call::Named(_) => converted(0),
             Call::OneZero => Ok(numeric::add(&arguments[0], &ScalarValue::new_zero(result.data_type())?.to_scalar()?)?),
+            Call::Repeated => times::repeated(&arguments[0], &arguments[1]),
             Call::Masked => types::masked(&arguments[0]),
             Call::TryUuid => {
                 let texts = types::cast(&arguments[0], &DataType::Utf8)?;
@@ -104,6 +107,7 @@ impl ScalarUDFImpl for Call {
             Call::Typed(_) => "typed",
             Call::Convert(_) => "convert",
             Call::OneZero => "one_zero",
+            Call::Repeated => "interval_mul",
             Call::Masked => "masked",
             Call::TryUuid => "try_uuid",
             Call::AsText => "as_text",
@@ -126,6 +130,7 @@ impl ScalarUDFImpl for Call {
             (Call::Decimal(operator) | Call::Signed(operator), [left, right]) => {
                 format!("{} {operator} {}", left.schema_name(), right.schema_name())
             }
+            (Call::Repeated, [step, count]) => format!("{} * {}", step.schema_name(), count.schema_name()),
             _ => arguments.iter().map(|argument| argument.schema_name().to_string()).collect(),
         })
     }
@@ -145,7 +150,9 @@ impl ScalarUDFImpl for Call {
             (Call::TryUuid, _) => return Ok(Arc::new(types::uuid(""))),
             (Call::AsText, of) if of.is_temporal() || matches!(of, DataType::Decimal256(..)) => plain(DataType::Utf8),
             (Call::AsNumber, DataType::Null) => plain(DataType::Int64),
-            (Call::AsText | Call::AsNumber | Call::Masked | Call::OneZero | Call::Named(_), of) => plain(of.clone()),
+            (Call::AsText | Call::AsNumber | Call::Masked | Call::Repeated | Call::OneZero | Call::Named(_), of) => {
+                plain(of.clone())
+            }
             (Call::Decimal(_), _) => plain(types::DECIMAL),
             (Call::Untyped, _) => plain(DataType::Null),
             (Call::Signed(_), _) => plain(DataType::Int64),

@@ -176,7 +176,11 @@ impl Chooser {
                     **right = Call::Named(name).on([take(right)]);
                 }
                 Operator::Minus if is_time(left) && is_time(right) => unify(vec![left, right], Use::Compared),
-                _ if op.is_numerical_operators() => return arithmetic(take(left), *op, take(right)),
+                _ if op.is_numerical_operators() => {
+                    times::widen_date(left, right, scope);
+                    times::widen_date(right, left, scope);
+                    return arithmetic(take(left), *op, take(right));
+                }
                 Operator::Eq
                 | Operator::NotEq
                 | Operator::Lt
@@ -251,6 +255,12 @@ impl Chooser {
             }
         }
         let found = Vec::from_iter(values.iter().map(|(value, scope)| scope.type_of(value)).filter(|of| !of.is_null()));
+        if why == Use::Compared
+            && found.iter().any(|of| matches!(of, DataType::Interval(_)))
+            && found.iter().all(DataType::is_temporal)
+        {
+            return times::unify(&mut values);
+        }
         if found.iter().all(|of| *of == found[0]) {
             return;
         }

@@ -55,6 +55,9 @@ pub(super) fn function(call: &ScalarFunction, scope: &Scope<'_>, counts_nanoseco
             );
             Some(ScalarUDF::from(times::AnyYear(call.func.clone())).call(arguments))
         }
+        ("date_part", [unit, duration]) if matches!(scope.type_of(duration), Duration(_)) => {
+            text_of(unit).and_then(|unit| times::part_of_duration(unit, duration))
+        }
         ("to_char", [time, pattern]) if !matches!(scope.type_of(time), Duration(_)) => match text_of(pattern) {
             Some(pattern) if !pattern.contains('%') => {
                 return plan_err!(

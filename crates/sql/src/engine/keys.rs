@@ -26,10 +26,38 @@ fn order(sorts: &mut Vec<SortExpr>, scope: &Scope<'_>) {
 }
 
 fn all_columns(node: &mut Arc<LogicalPlan>) -> Result<()> {
+    some_columns(node, &scope::columns(node))
+}
+
+fn some_columns(node: &mut Arc<LogicalPlan>, wanted: &[Expr]) -> Result<()> {
     let (mut values, scope) = (scope::columns(node), Scope::over(vec![node]));
-    values.iter_mut().for_each(|value| key(value, &scope));
+    values.iter_mut().filter(|value| wanted.contains(value)).for_each(|value| key(value, &scope));
     *node = scope::with_columns(node, values)?;
     Ok(())
+}
+
+/// Returns the column of a value that is only that, with or without a cast.
+fn bare(value: &Expr) -> Option<&Expr> {
+    match value {
+        Expr::Cast(cast) => bare(&cast.expr),
+        _ => value.try_as_col().map(|_| value),
+    }
+}
+
+/// Other nodes know the members of a grouping set by their names, and these cannot have aliases.
+fn of_grouping_set(set: &mut Expr, input: &mut Arc<LogicalPlan>, scope: &Scope<'_>) -> Result<()> {
+    let mut columns = Vec::new();
+    let each = |mut value: Expr| {
+        if value.try_as_col().is_some() {
+            columns.push(value.clone());
+        } else if scope.type_of(&value).is_floating() {
+            let name = value.schema_name().to_string();
+            value = Call::Named(name).on([Call::OneZero.on([value])]);
+        }
+        Ok(Transformed::yes(value))
+    };
+    *set = std::mem::take(set).map_children(each)?.data;
+    some_columns(input, &columns)
 }
 
 /// A column stays bare where zero cannot matter, so that a scan of Parquet can skip row groups.
@@ -49,8 +77,13 @@ pub(super) fn of_expression(mut expression: Expr, scope: &Scope<'_>) -> Result<E
                 || test.op.is_logic_operator()
                 || is_not_zero(&test.left)
                 || is_not_zero(&test.right) => {}
-        // DataFusion turns a subquery into a join only by a bare column.
-        Expr::BinaryExpr(test) if test.left.contains_outer() || test.right.contains_outer() => {}
+        // DataFusion turns a subquery into a join only by a bare column, so `of_node` prepares that.
+        Expr::BinaryExpr(test) if test.left.contains_outer() || test.right.contains_outer() => {
+            [&mut test.left, &mut test.right]
+                .into_iter()
+                .filter(|side| bare(side).is_none())
+                .for_each(|side| key(side, scope));
+        }
         Expr::BinaryExpr(_) | Expr::Between(_) | Expr::InList(_) => return operands(expression, scope),
         Expr::ScalarFunction(call) if call.name() == "nullif" => return operands(expression, scope),
         Expr::InSubquery(InSubquery { expr, subquery, .. })
@@ -81,6 +114,13 @@ fn operands(expression: Expr, scope: &Scope<'_>) -> Result<Expr> {
 
 pub(super) fn of_node(mut node: LogicalPlan, scope: &Scope<'_>) -> Result<LogicalPlan> {
     match &mut node {
+        LogicalPlan::Filter(filter) if filter.predicate.contains_outer() => {
+            let columns = Vec::from_iter(filter.predicate.column_refs().into_iter().cloned().map(Expr::Column));
+            some_columns(&mut filter.input, &columns)?;
+        }
+        LogicalPlan::Aggregate(aggregate) if matches!(aggregate.group_expr[..], [Expr::GroupingSet(_)]) => {
+            of_grouping_set(&mut aggregate.group_expr[0], &mut aggregate.input, scope)?;
+        }
         LogicalPlan::Aggregate(aggregate) => {
             for value in aggregate.group_expr.iter_mut().filter(|value| scope.type_of(value).is_floating()) {
                 let (table, name) = value.qualified_name();

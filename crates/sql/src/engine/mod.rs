@@ -122,6 +122,7 @@ pub(crate) fn session(config: SessionConfig, environment: Arc<RuntimeEnv>) -> Se
     }
     let context = SessionContext::new_with_state(state.build());
     context.register_udf(batch_time::function());
+    context.register_udf(Arc::unwrap_or_clone(datafusion::functions::math::signum()).with_aliases(["sign"]));
     json::functions().into_iter().for_each(|function| context.register_udf(function));
     context
 }

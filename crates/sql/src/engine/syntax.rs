@@ -5,7 +5,7 @@ use std::ops::ControlFlow;
 use std::sync::{Arc, LazyLock};
 
 use bigdecimal::BigDecimal;
-use datafusion::arrow::datatypes::{DataType, Field, FieldRef, TimeUnit};
+use datafusion::arrow::datatypes::{DataType, Field, FieldRef, IntervalUnit, TimeUnit};
 use datafusion::common::{Column, DFSchema, TableReference};
 use datafusion::error::Result;
 use datafusion::functions::core::expr_fn::get_field;
@@ -158,16 +158,21 @@ impl TypePlanner for Planner {
 }
 
 impl ExprPlanner for Planner {
-    /// The places of DataFusion's products add up, until it refuses them.
+    /// The places of DataFusion's products add up, until it refuses them. It cannot multiply intervals.
     fn plan_binary_op(&self, raw: RawBinaryExpr, schema: &DFSchema) -> Result<PlannerResult<RawBinaryExpr>> {
         let types = || [&raw.left, &raw.right].map(|operand| operand.get_type(schema).unwrap_or(DataType::Null));
-        let are_exact = |types: [DataType; 2]| {
+        let are_exact = |types: &[DataType; 2]| {
             types.iter().any(numbers::is_wide) && types.iter().all(|of| of.is_decimal() || of.is_integer())
         };
-        Ok(match raw.op == BinaryOperator::Multiply && are_exact(types()) {
-            true => PlannerResult::Planned(Call::Decimal(Operator::Multiply).on([raw.left, raw.right])),
-            false => PlannerResult::Original(raw),
-        })
+        let repeats = |step: &DataType, count: &DataType| {
+            *step == DataType::Interval(IntervalUnit::MonthDayNano) && count.is_integer()
+        };
+        Ok(PlannerResult::Planned(match (raw.op == BinaryOperator::Multiply).then(types) {
+            Some([step, count]) if repeats(&step, &count) => Call::Repeated.on([raw.left, raw.right]),
+            Some([count, step]) if repeats(&step, &count) => Call::Repeated.on([raw.right, raw.left]),
+            Some(types) if are_exact(&types) => Call::Decimal(Operator::Multiply).on([raw.left, raw.right]),
+            _ => return Ok(PlannerResult::Original(raw)),
+        }))
     }
 
     fn plan_aggregate(&self, mut raw: RawAggregateExpr) -> Result<PlannerResult<RawAggregateExpr>> {

@@ -2,19 +2,23 @@
 
 use std::sync::Arc;
 
-use datafusion::arrow::array::{AsArray, DurationMicrosecondArray};
+use datafusion::arrow::array::{ArrayRef, AsArray, DurationMicrosecondArray, IntervalMonthDayNanoArray};
 use datafusion::arrow::compute::kernels::numeric;
+use datafusion::arrow::compute::try_binary;
 use datafusion::arrow::datatypes::DataType::{self, Date32, Date64, Duration, Interval, Timestamp};
 use datafusion::arrow::datatypes::TimeUnit::{Microsecond, Nanosecond};
-use datafusion::arrow::datatypes::{Field, TimestampMicrosecondType};
+use datafusion::arrow::datatypes::{
+    Field, Int64Type, IntervalMonthDayNano, IntervalMonthDayNanoType, TimestampMicrosecondType,
+};
+use datafusion::arrow::error::ArrowError;
 use datafusion::common::tree_node::{TreeNode, TreeNodeRecursion};
 use datafusion::common::{ScalarValue, exec_err};
 use datafusion::error::Result;
-use datafusion::logical_expr::{ColumnarValue, Expr, ScalarFunctionArgs, ScalarUDF, ScalarUDFImpl, Signature};
+use datafusion::logical_expr::{ColumnarValue, Expr, ScalarFunctionArgs, ScalarUDF, ScalarUDFImpl, Signature, lit};
 
 use super::calls::{Call, convert};
 use super::scope::Scope;
-use super::types::{DURATION, UTC};
+use super::types::{self, DURATION, LOCAL, UTC};
 
 /// Names the target of a cast to `timestamp(9)`, which DataFusion does not tell from `timestamp`.
 pub(super) const NANOSECONDS: &str = "nanoseconds";
@@ -89,6 +93,55 @@ pub(super) fn unify(values: &mut [(&mut Expr, &Scope<'_>)]) {
             _ => {}
         }
     }
+}
+
+/// Makes a date a timestamp if what is added to it may be a part of a day, which Arrow would drop.
+pub(super) fn widen_date(date: &mut Expr, step: &Expr, scope: &Scope<'_>) {
+    fn has_whole_days(step: &Expr) -> bool {
+        match (step, Call::of(step)) {
+            (Expr::Literal(ScalarValue::IntervalMonthDayNano(Some(step)), _), _) => {
+                step.nanoseconds % (1000 * DAY_US) == 0
+            }
+            (_, Some((Call::Repeated, [step, _]))) => has_whole_days(step),
+            _ => false,
+        }
+    }
+    if matches!((scope.type_of(date), scope.type_of(step)), (Date32, Interval(_) | Duration(_)))
+        && !has_whole_days(step)
+    {
+        *date = convert(std::mem::take(date), LOCAL);
+    }
+}
+
+/// Returns `extract` of a duration. DataFusion gives the whole length in each unit, and in 32 bits.
+pub(super) fn part_of_duration(unit: &str, duration: &Expr) -> Option<Expr> {
+    const MINUTE_US: i64 = 60_000_000;
+    let length = convert(convert(duration.clone(), DURATION), DataType::Int64);
+    let (size, within) = match unit.to_lowercase().trim_end_matches('s') {
+        "epoch" => return Some(convert(length, DataType::Float64) / lit(1e6)),
+        "day" => (DAY_US, i64::MAX),
+        "hour" => (60 * MINUTE_US, DAY_US),
+        "minute" => (MINUTE_US, 60 * MINUTE_US),
+        "second" => (1_000_000, MINUTE_US),
+        "millisecond" => (1000, MINUTE_US),
+        "microsecond" => (1, MINUTE_US),
+        _ => return None,
+    };
+    Some(convert(length % lit(within) / lit(size), DataType::Int32))
+}
+
+/// Multiplies intervals by integers.
+pub(super) fn repeated(steps: &ArrayRef, counts: &ArrayRef) -> Result<ArrayRef> {
+    let (steps, counts) = (steps.as_primitive::<IntervalMonthDayNanoType>(), types::cast(counts, &DataType::Int64)?);
+    let times = |step: IntervalMonthDayNano, count: i64| {
+        let part = |part: i32| i32::try_from(count.checked_mul(part.into())?).ok();
+        Some(IntervalMonthDayNano::new(part(step.months)?, part(step.days)?, step.nanoseconds.checked_mul(count)?))
+    };
+    let products: IntervalMonthDayNanoArray = try_binary(steps, counts.as_primitive::<Int64Type>(), |step, count| {
+        times(step, count)
+            .ok_or_else(|| ArrowError::ArithmeticOverflow("an interval is too long. Count in days".into()))
+    })?;
+    Ok(Arc::new(products))
 }
 
 /// The calendar repeats after 400 years.

@@ -317,6 +317,7 @@ fn nulls_and_duplicates_count() {
         select shop from batch left join (select 'c' shop) a using (shop) => a a b
         select shop from (select * from batch left join (select 'c' shop) a using (shop)) => a a b
         select shop from (select * from batch full join (select 'c' shop) o using (shop)) => a a b c
+        select k from (select batch.*, shop k from batch full join (select 'c' shop) o using (shop)) => a a b c
         select batch.shop from batch full join (select 'c' shop) o using (shop) => - a a b
         select shop from batch natural full join (select 'c' shop) o group by shop order by shop => a b c",
     );
@@ -441,4 +442,36 @@ fn both_zeros_are_one_key() {
 fn a_tuple_of_texts_and_a_date_keeps_its_positions() {
     let stays = BatchContext::new().parallelize([(1_u8, ("a".to_owned(), "b".to_owned(), NaiveDate::default()))], 1);
     assert_eq!(stays.sql::<String>("select _2[2] from batch").unwrap().collect().unwrap(), ["b"]);
+}
+
+#[test]
+fn both_zeros_are_one_value_in_grouping_sets_and_correlated_subqueries() {
+    let cases = [
+        "select count(*) from z group by rollup(f) => 3 3",
+        "select grouping(f) from z group by rollup(f) => 0 1",
+        "select count(*) from z group by cube(f * 2) => 3 3",
+        "select (select count(*) from z i where i.f = o.f) from z o => 3 3 3",
+        "select count(*) from z o where exists (select 1 from z i where i.f < o.f) => 0",
+        "select count(*) from z o where exists (select 1 from z i where -i.f > o.f * 2) => 0",
+    ];
+    let zeros = "with z as (select cast(case shop when 'a' then '0' else '-0' end as double) f from batch)";
+    check(&cases.map(|case| format!("{zeros} {case}")).join("\n"));
+}
+
+#[test]
+fn intervals_keep_their_parts() {
+    check(
+        "min(cast(sold as date) + interval '1 day' - interval '1 second') => 2026-03-01T23:59:59
+        min(cast(sold as date) + interval '1 month') => 2026-04-01
+        where sold < interval '12 hours' + cast(sold as date) => 1100 1200
+        cast(sold as date) + tip * interval '14 days' => - - 2026-03-15
+        min(sold + interval '1 second' * cents) => 2026-03-01T08:18:20Z
+        sold + cents * interval '100000 hours' => ! too long
+        where case when shop = 'a' then interval '1 day' else interval '2 days' end < interval '36 hours' => 1100 1200
+        select extract(epoch from max(sold) - min(sold)) from batch group by shop => 0.0 0.5
+        max(extract(epoch from timestamp '2126-03-01 08:00:00' - sold)) => 3155673600.0
+        concat_ws(':', extract(day from took), extract(hour from took), extract(minute from took)) => 0:21:23 0:23:20 1:1:16
+        max(extract(millisecond from took)) => 40000
+        where sign(price - 5) < 0 => 1300",
+    );
 }

@@ -1,14 +1,18 @@
 //! Results that are easy to get wrong.
 
+use std::sync::Arc;
+use std::sync::atomic::{AtomicI64, Ordering};
+
 use millpond::source::{RowEdit, TableChange, TableEdit};
 use millpond::{BoxError, Doubt, StateBackend};
 use millpond_sql::Views;
+use millpond_sql::datafusion::arrow::array::{ArrayRef, Int64Array, RecordBatch};
 use millpond_testkit::{Collection, TestPond, json};
 use serde::de::DeserializeOwned;
 
 use super::program::{Edit, Form, Item, Program, event, fed, lines, pipeline, put, rows, view};
 use super::setting;
-use crate::assert_contains;
+use crate::{Order, assert_contains};
 
 fn program(queries: &[&str]) -> Program {
     let views = queries.iter().enumerate().map(|(at, sql)| view(&format!("v{at}"), Form::TableIfKeyed, sql));
@@ -182,6 +186,47 @@ fn one_change_meets_many_partners() {
         let status = std::fs::read_to_string("/proc/self/status").unwrap_or_default();
         println!("{}", status.lines().find(|line| line.starts_with("VmHWM")).unwrap_or_default());
     }
+}
+
+#[test]
+fn a_row_that_leaves_without_having_entered_stops_the_pipeline() {
+    for sql in [
+        "select c, max(a) from t group by c",
+        "select a, count(*) from t group by a",
+        "select a from t order by a limit 3",
+        "select t.c from t join t o using (a)",
+    ] {
+        let factor = Arc::new(AtomicI64::new(1));
+        let current = factor.clone();
+        let mut pond = TestPond::new(move |graph| {
+            let (table, factor) = (fed(graph, "t").to_table("rows"), current.clone());
+            let convert = move |_, rows: Vec<Item>| {
+                let a = Int64Array::from_iter_values(rows.iter().map(|_| factor.load(Ordering::Relaxed)));
+                let c = Int64Array::from_value(0, rows.len());
+                Ok(RecordBatch::try_from_iter([("a", Arc::new(a) as ArrayRef), ("c", Arc::new(c))]).unwrap())
+            };
+            let views = Views::new().table_as("t", convert(Vec::new(), Vec::new())?.schema(), None, &table, convert);
+            views.untyped("v", sql)?.weighted()?.flat_map(|chunk| chunk.weights).sink("out", Collection::new().sink());
+            Ok(())
+        });
+        pond.feed("t", [put(1, "x", 1)].map(json)).tick().stop_gracefully().unwrap();
+        factor.store(2, Ordering::Relaxed);
+        assert_contains(pond.feed("t", [json((1, None::<Item>))]).try_tick().unwrap_err(), "has never entered it");
+        assert_eq!(pond.output("out"), [1]);
+    }
+}
+
+#[test]
+fn a_sum_of_running_totals_is_a_doubt() {
+    let mut pond = TestPond::new(|graph| {
+        let totals = fed(graph, "s").fold_state("totals", 0_i64, |total, _| total + 1);
+        let orders = totals.map(|(card, cents)| Order { card: card.to_string(), cents });
+        let view = Views::new().stream("s", orders)?.view::<Option<i64>>("v", "select sum(cents) from s")?;
+        view.weighted()?.sink("out", Collection::new().sink());
+        Ok(())
+    });
+    assert!(pond.tick().doubts().iter().any(|raised| raised.doubt == Doubt::REPLACED_RESULTS));
+    assert_contains(pond.restart_with(|builder| builder.edition(2)).unwrap_err(), "replaced_results");
 }
 
 /// A row of a generation, whose key is `a`. Without a row, all earlier generations leave.

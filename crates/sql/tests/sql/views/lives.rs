@@ -6,7 +6,7 @@ use std::rc::Rc;
 use millpond::event::Watermarks;
 use millpond::prelude::*;
 use millpond::source::{Queue, QueueSource};
-use millpond::{Builder, Doubt, ErrorKind, Result, StateBackend};
+use millpond::{Builder, Doubt, ErrorKind, Result};
 use millpond_sql::Views;
 use millpond_testkit::{Collection, TestPond, compare_schedules, json};
 
@@ -20,7 +20,7 @@ const JOINED: &str =
 const WINDOWS: &str = "select c, count(*) from tumble(e, ts, interval '10 seconds') group by c, window_end";
 
 fn in_edition(edition: u32) -> impl Fn(Builder) -> Builder {
-    move |builder| builder.edition(edition).state_backend(StateBackend::Memory).checkpoint_interval(minutes(600))
+    move |builder| builder.edition(edition).checkpoint_interval(minutes(600))
 }
 
 /// Stops the program, and starts it with other views.

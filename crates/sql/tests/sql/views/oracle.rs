@@ -2,7 +2,7 @@
 
 use std::panic::{AssertUnwindSafe, catch_unwind};
 
-use millpond::StateBackend::Memory;
+use millpond::StateBackend::{Memory, RocksDb};
 use millpond::prelude::*;
 use millpond_chaos::Dice;
 use millpond_sql::Tables;
@@ -61,7 +61,7 @@ fn compare(queries: u64, round: impl Fn(u64) -> (Vec<Definition>, Vec<Results>, 
 
 fn as_views(seed: u64, views: &[Definition], batches: &[Batch]) -> Vec<Results> {
     let mut program = Program::new(views, move |builder| {
-        let builder = builder.state_backend(Memory);
+        let builder = builder.state_backend(if seed.is_multiple_of(2) { RocksDb } else { Memory });
         builder.partitions(1 + seed as usize % 3).checkpoint_interval(seconds(3))
     });
     let mut results = vec![Results::new(); views.len()];

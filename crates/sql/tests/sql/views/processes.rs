@@ -129,10 +129,7 @@ fn views_in_a_cluster_keep_their_state_through_a_rescale() {
         |tasks| Cluster::on(brokers).tasks(tasks).checkpoints(place.path().join(id(tasks)).display().to_string());
     for (tasks, batches, views) in [(2, 0..4, 4..8), (3, 4..8, 0..8)] {
         let builder = StreamingContext::builder(&id(tasks)).directory(place.path().join(unique_name("machine")));
-        let builder = builder
-            .state_backend(StateBackend::Memory)
-            .batch_interval(seconds(1))
-            .cluster(cluster(tasks).only(0..tasks));
+        let builder = builder.batch_interval(seconds(1)).cluster(cluster(tasks).only(0..tasks));
         let (builder, name) =
             (if tasks == 3 { builder.rescale_from(id(2), cluster(2)) } else { builder }, name.clone());
         let running = builder
