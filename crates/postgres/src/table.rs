@@ -24,7 +24,8 @@ const NUMBER: &str = "millpond_number";
 const COLUMNS: &str = "SELECT a.attname, b.types, b.is_array, a.attgenerated <> '' OR a.attidentity = 'a' AND a.attname::text <> ALL ($2), \
                        a.attnotnull, a.atthasdef \
                        OR a.attidentity <> '', \
-                       EXISTS (SELECT FROM pg_range WHERE rngtypid = ANY (b.types)) AS is_range \
+                       EXISTS (SELECT FROM pg_range WHERE rngtypid = ANY (b.types)) AS is_range, \
+                       a.attnum > row_number() OVER (ORDER BY a.attnum) AS follows_dropped \
                        FROM pg_attribute a, LATERAL (WITH RECURSIVE nested (id, is_element) AS (SELECT \
                        a.atttypid, false UNION ALL SELECT coalesce(nullif(t.typbasetype, 0), t.typelem), t.typcategory = 'A' FROM \
                        nested JOIN pg_type t ON t.oid = id WHERE t.typbasetype <> 0 OR t.typcategory = 'A') SELECT array_agg(id) AS \
@@ -89,6 +90,8 @@ pub(crate) struct Column {
     pub(crate) types: Vec<u32>,
     /// The program has named it in `optional_columns`.
     pub(crate) is_optional: bool,
+    /// A column before it was dropped.
+    pub(crate) follows_dropped: bool,
 }
 
 /// The statements for rows with certain columns.
@@ -139,6 +142,7 @@ impl Table {
             is_not_null: row.get(4),
             has_default: row.get(5),
             types: row.get(1),
+            follows_dropped: row.get("follows_dropped"),
             is_optional: options.optional_columns.contains(&row.get(0)),
         };
         let table = Table {
@@ -235,6 +239,11 @@ impl Table {
         Ok(())
     }
 
+    /// Returns the columns that values without a name fill by default.
+    fn by_position(&self) -> impl Iterator<Item = &Column> {
+        self.columns.iter().filter(|column| !column.is_generated && !column.is_optional)
+    }
+
     /// Locks the table, and looks it up again if it was altered.
     fn follow_changes(&mut self, session: &Session, unnamed_values: usize) -> Result<()> {
         let what = format!("cannot write to table {}", self.options.table);
@@ -242,8 +251,8 @@ impl Table {
         let sql = format!("EXPLAIN INSERT INTO {} DEFAULT VALUES; {}", self.sql_name, version_of(&self.sql_name));
         if session.value(&what, &sql)? != self.version {
             let now = Table::find(session, &self.options, &self.sink)?;
-            let moved = now.columns.iter().take(unnamed_values).enumerate().find(|(at, column)| {
-                self.columns.iter().position(|old| old.name == column.name).is_some_and(|old| old != *at)
+            let moved = now.by_position().take(unnamed_values).enumerate().find(|(at, column)| {
+                self.by_position().position(|old| old.name == column.name).is_some_and(|old| old != *at)
             });
             if let Some((_, column)) = moved.filter(|_| self.options.columns.is_empty()) {
                 return Err(self.refuse(format!("{what}: it was altered, so column `{}` would get another value of a tuple. Name their columns with `columns`", column.name)));
@@ -413,6 +422,7 @@ mod tests {
                 is_not_null,
                 has_default,
                 is_optional,
+                follows_dropped: false,
             };
             let mut out = Vec::new();
             crate::values::write(

@@ -155,6 +155,7 @@ impl Server<'_> {
             return Ok(Verdict::Gap("has left its publication, and has returned"));
         }
         let is_altered = seen.values.zip(now.values).is_some_and(|(old, new)| old.versions != new.versions);
+        let has_new_column = seen.values.zip(now.values).is_some_and(|(old, new)| old.last_column < new.last_column);
         let mut cause = found.has_other_values(seen).then_some("a column or its type was altered");
         if seen.parts.iter().any(|old| now.part(old.id).is_none_or(|part| old.link != 0 && old.link != part.link)) {
             cause = Some("a partition was detached or dropped");
@@ -177,6 +178,10 @@ impl Server<'_> {
                 true => old.toast == part.toast,
                 false => is_not_after(origin.file_xid, old.truncated) || self.has_rows_from(table, part, seen.xid)?,
             };
+            // A new file also hides that a new column had a value for the existing rows.
+            if has_new_column && !is_not_after(origin.file_xid, old.truncated) {
+                cause = cause.or(Some("its rows were rewritten"));
+            }
             let is_repaired = table.follows_rewrites && (is_altered || table.is_partitioned && !has_toast);
             match is_maintenance {
                 true => {}
