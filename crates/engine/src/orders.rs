@@ -145,9 +145,10 @@ impl Order {
 /// Fails if no application has run there, or if an order cannot be read.
 pub fn list(directory: impl AsRef<Path>) -> Result<Vec<GivenOrder>> {
     let directory = directory.as_ref();
-    if !directory.join("checkpoints").is_dir() {
+    if !["checkpoints", FOLDER].iter().any(|part| directory.join(part).is_dir()) {
         return Err(Error::configuration(format!(
-            "{} is not the directory of an application. For a cluster, name HOST:PORT/APPLICATION and the task",
+            "{} is not the directory of an application. For a cluster, name HOST:PORT/APPLICATION and the task. \
+             If the application has a store and this is its new disk, create the folder `{FOLDER}` in it first",
             directory.display()
         )));
     }

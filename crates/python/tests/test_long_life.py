@@ -2,6 +2,7 @@
 
 import asyncio
 import json
+import shutil
 import socket
 import subprocess
 import sys
@@ -226,6 +227,61 @@ def test_the_person_on_call_lists_the_records_skips_one_and_drops_a_state(tmp_pa
     command("skip", "pond", "in", json.loads(command("records", "pond"))["origin"])
     run(("ada", 2))
     assert lines_in(tmp_path / "out") == ["ada\tmany", "ada\t1", "ada\t3"]
+
+
+def test_dead_letters_do_not_cancel_the_effects_of_other_records(tmp_path):
+    (app, channel, pairs), begun, released = application(), [], threading.Event()
+
+    async def slow(call):
+        begun.append(call.request)
+        while not released.is_set():
+            await asyncio.sleep(0.01)
+        return call.request
+
+    outcomes = pairs.map_values(int).call_after_commit("it", slow, calls=mp.Calls(timeout=LIMIT_SECONDS))
+    outcomes.map(lambda pair: pair[1]).sink("out", mp.FileSink("out"))
+    app.dead_letters().sink("dead", mp.FileSink("dead", format="json"))
+    with app.start() as running:
+        for text in ("1", "bad", "2", "worse", "3"):
+            channel.push_blocking(("ada", text))
+            processed(running)
+            until("the first call", lambda: begun)
+        released.set()
+    assert (begun, lines_in(tmp_path / "out")) == ([1, 2, 3], ["1", "2", "3"])
+
+
+def test_without_a_sink_the_failing_request_is_listed():
+    def run(*texts):
+        app = mp.StreamingContext("life", directory="pond", batch_interval=1, checkpoint_interval=3600)
+        requests = mp.Requests(id_retention=3600)
+        app.source("in", requests).map_values(int).answer(requests)
+        with pytest.raises(mp.Error, match="many"), app.start() as running:
+            for text in texts:
+                requests.ask_blocking(text, id=text)
+            running.await_termination(LIMIT_SECONDS)
+
+    run("1", "many")
+    command("records", "pond")
+    run()
+    assert "many" in json.loads(command("records", "pond"))["value"]
+
+
+def test_a_new_disk_of_an_application_with_a_store_takes_an_order(tmp_path):
+    def run(text):
+        app, channel, texts = application(store=(tmp_path / "store").as_uri())
+        counts = texts.map(int).running_count("counts")
+        with app.start() as running:
+            channel.push_blocking(text)
+            processed(running)
+            return running.state(counts).get(1)
+
+    with pytest.raises(mp.Error, match="many"):
+        run("many")
+    shutil.rmtree("pond")
+    assert "`orders`" in command("skip", "pond")
+    Path("pond/orders").mkdir(parents=True)
+    command("skip", "pond")
+    assert run("1") == 1
 
 
 def in_state(key, value, state):

@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet, HashMap, VecDeque};
 use std::future::poll_fn;
 use std::pin::Pin;
 
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
 use std::task::Poll;
 use std::time::{Duration, Instant};
@@ -41,6 +42,8 @@ type OnOutage = Box<dyn Fn(&Arc<str>, bool) + Send + Sync>;
 pub(crate) struct Signals {
     /// It is interrupted when the context stops or recovers, so that no answer is needed any more.
     pub(crate) watch: Arc<Watch>,
+    /// The recovery only searches a bad record, so the effects of committed batches go on.
+    pub(crate) keeps_effects: AtomicBool,
     figures: Mutex<BTreeMap<Arc<str>, Figures>>,
     /// Gets the name of an operator when its calls begin and cease to fail.
     pub(crate) on_outage: OnceLock<OnOutage>,
@@ -188,7 +191,8 @@ impl<I> Caller<I> {
 
     /// Starts the calls that there is room for, and waits a moment. Returns a call that has ended, with its encoded result.
     pub(crate) fn step(&mut self) -> Result<Option<(I, Vec<u8>)>> {
-        if self.signals.watch.is_interrupted() {
+        let goes_on = || self.id_of.is_some() && self.signals.keeps_effects.load(Ordering::SeqCst);
+        if self.signals.watch.is_interrupted() && !goes_on() {
             return Err(Error::new(ErrorKind::Stopped, "its calls are cancelled"));
         }
         let now = Instant::now();

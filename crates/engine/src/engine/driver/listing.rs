@@ -17,9 +17,13 @@ impl Driver {
     /// Carries out an order to list, if there is one and a batch with records waits.
     pub(super) fn list_records(&mut self) {
         let machine = &self.machine;
-        let waiting = || self.journal.plans.iter().filter(|plan| plan.last > machine.committed && plan.records() > 0);
-        let Some(last) = waiting().next().map(|first| first.last.max(machine.computing.unwrap_or(machine.computed)))
-        else {
+        // Without cursors, a start does not know how far the last one has come.
+        let (committed, begun) = match self.has_cursors() {
+            true => (machine.committed, machine.computing.unwrap_or(machine.computed)),
+            false => (self.fixed_until(), machine.planned),
+        };
+        let waiting = || self.journal.plans.iter().filter(|plan| plan.last > committed && plan.records() > 0);
+        let Some(last) = waiting().next().map(|first| first.last.max(begun)) else {
             return;
         };
         let is_wanted =

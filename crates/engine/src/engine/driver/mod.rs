@@ -377,6 +377,7 @@ impl Driver {
 
     /// Closes threads, state, sinks and log, then stops the sources (case J13).
     pub(crate) fn finish(mut self, mut failure: Option<Error>) {
+        self.contacts.keep_effects(false);
         self.contacts.interrupt();
         self.pass_barriers();
         failure.iter().for_each(|error| self.barriers.fail(error));

@@ -53,7 +53,12 @@ impl Contacts {
         }
     }
 
-    /// Cancels all calls and the running batch.
+    /// Decides whether the effects that were sent outlast the next interruptions.
+    pub(super) fn keep_effects(&self, keeps: bool) {
+        self.outside.signals.keeps_effects.store(keeps, std::sync::atomic::Ordering::SeqCst);
+    }
+
+    /// Cancels the running batch, and all calls that are not kept.
     pub(super) fn interrupt(&self) {
         self.outside.signals.watch.set_interrupted(true);
     }
@@ -94,7 +99,7 @@ impl Driver {
         if self.has_cursors() { known } else { known.max(self.journal.plans.answered()) }
     }
 
-    fn has_cursors(&self) -> bool {
+    pub(super) fn has_cursors(&self) -> bool {
         !self.outputs.sinks.is_empty() && self.outputs.sinks.iter().all(|sink| sink.keeps_cursors())
     }
 

@@ -166,6 +166,7 @@ impl Driver {
         self.mailbox.incarnation += 1;
         self.inputs.pace.interrupted();
         self.state.saving = None;
+        self.contacts.keep_effects(self.on_call.suspect.is_some());
         self.contacts.interrupt();
         self.outputs.abort()?;
         self.state.await_threads(&self.clock.runtime)?;

@@ -1,6 +1,6 @@
 //! `call_after_commit`: a request is keyed state until a later batch records its outcome.
 
-use std::collections::{HashMap, VecDeque};
+use std::collections::{HashMap, HashSet, VecDeque};
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
@@ -17,7 +17,9 @@ use xxhash_rust::xxh3::xxh3_128;
 
 use super::{AfterCommit, DueCalls, Outside, each_batch, json};
 use crate::answers::Kind;
-use crate::calls::{Call, CallFailed, Calls, Job, Request, Sender, changed_type, decode_result, encode_failure, jobs};
+use crate::calls::{
+    Call, CallFailed, Calls, Job, Request, Sender, Signals, changed_type, decode_result, encode_failure, jobs,
+};
 use crate::rdd::{Key, Rdd, RddEnv, Skipped, Value};
 use crate::stream::graph::ANY_SLIDE;
 use crate::stream::state::KeyedState;
@@ -67,7 +69,7 @@ impl<'g, K: Key + Clone, R: Value> DStream<'g, (K, R)> {
         let keyed = KeyedState::<K, Open<R>>::new(name.clone(), KIND, graph.key_type::<K>(&name), None);
         graph.add_operator(keyed.clone());
         graph.add_readable(Readable::new::<K, Open<R>>(&name, keyed.clone(), &keyed.access));
-        let outbox = Arc::new(Outbox { calls, state: Mutex::default() });
+        let outbox = Arc::new(Outbox { calls, signals: graph.outside().signals.clone(), state: Mutex::default() });
         graph.with_parts(|parts| parts.after_commit.push(outbox.clone()));
         let (job, outside) = (Box::new(jobs(call)), graph.outside());
         let (due, ids_made) = (DueCalls::new::<K>(&graph, &name), AtomicU64::new(0));
@@ -140,7 +142,7 @@ impl<K: Key + Clone, R: Value> Effects<K, R> {
             }
         }
         let mut requests = Vec::new();
-        let resumes = is_live && self.outbox.lock().sender.is_none();
+        let resumes = is_live && !self.outbox.lock().is_resumed;
         for partition in state.iter_mut().filter(|_| resumes) {
             partition.visit_all(|row| {
                 for (id, request) in row.get().into_iter().flatten().cloned() {
@@ -157,8 +159,11 @@ impl<K: Key + Clone, R: Value> Effects<K, R> {
         state.iter_mut().try_for_each(|partition| partition.commit_task())?;
         let mut outbox = self.outbox.lock();
         if resumes {
-            (outbox.sender, outbox.open) =
-                (Some(Sender::start(&self.name, &self.outbox.calls, &self.outside.signals)?), 0);
+            if outbox.sender.is_none() {
+                outbox.sender = Some(Sender::start(&self.name, &self.outbox.calls, &self.outside.signals)?);
+            }
+            requests.retain(|((_, id), _)| !outbox.sent.contains(id));
+            (outbox.is_resumed, outbox.open) = (true, outbox.sent.len());
         }
         outbox.open += requests.len();
         outbox.uncommitted.extend(requests.into_iter().map(|request| (batch, request)));
@@ -209,11 +214,13 @@ impl<K: Key + Clone, R: Value> Effects<K, R> {
     /// Gives the batch the results that have arrived.
     fn record_outcomes(&self, time: BatchTime, shape: &str) -> Result<()> {
         let mut outbox = self.outbox.lock();
-        let arrived = outbox.sender.iter().flat_map(|sender| sender.outcomes.try_iter()).collect::<Result<Vec<_>>>()?;
+        let arrived = outbox.sender.iter().flat_map(|sender| sender.outcomes.try_iter()).collect::<Result<Vec<_>>>();
+        let arrived = arrived.inspect_err(|_| outbox.cancel())?;
         if arrived.is_empty() {
             return Ok(());
         }
         outbox.open -= arrived.len();
+        arrived.iter().for_each(|((_, id), _)| _ = outbox.sent.remove(id));
         let entries = Vec::from_iter(arrived.iter().map(|((key, id), result)| (&key[..], &**id, &result[..])));
         self.outside.record(Kind::Outcomes, &self.name, time, write_entries(shape, &entries)).map(drop)
     }
@@ -309,22 +316,32 @@ pub(crate) struct OpenCalls {
     /// How many of them have a result.
     pub(crate) answered: usize,
     pub(crate) limit: usize,
-    /// A recovery has cancelled the calls, and only another batch sends them again.
+    /// A recovery has dropped requests, and only another batch sends them again.
     pub(crate) needs_batch: bool,
 }
 
 /// The open requests in memory.
 struct Outbox {
     calls: Calls,
+    signals: Arc<Signals>,
     state: Mutex<OutboxState>,
 }
 
 #[derive(Default)]
 struct OutboxState {
-    /// `None` until a replay has ended. The first batch after it sends all that is open.
     sender: Option<Sender>,
+    /// The ids that it has got, and whose outcomes are in no batch.
+    sent: HashSet<String>,
+    /// The first batch after a replay sends all other open requests, and sets this.
+    is_resumed: bool,
     uncommitted: Vec<(BatchTime, Request)>,
     open: usize,
+}
+
+impl OutboxState {
+    fn cancel(&mut self) {
+        *self = OutboxState { open: self.open, ..OutboxState::default() };
+    }
 }
 
 impl Outbox {
@@ -335,14 +352,20 @@ impl Outbox {
 
 impl AfterCommit for Outbox {
     fn committed(&self, batch: BatchTime) {
-        if let OutboxState { sender: Some(sender), uncommitted, .. } = &mut *self.lock() {
-            uncommitted.extract_if(.., |(of, _)| *of <= batch).for_each(|(_, request)| sender.send(request));
+        if let OutboxState { sender: Some(sender), uncommitted, sent, .. } = &mut *self.lock() {
+            for (_, request) in uncommitted.extract_if(.., |(of, _)| *of <= batch) {
+                sent.insert(request.0.1.clone());
+                sender.send(request);
+            }
         }
     }
 
     fn reset(&self) {
         let mut state = self.lock();
-        *state = OutboxState { open: state.open, ..OutboxState::default() };
+        (state.is_resumed, state.uncommitted) = (false, Vec::new());
+        if !self.signals.keeps_effects.load(Ordering::SeqCst) {
+            state.cancel();
+        }
     }
 
     fn open_calls(&self) -> Option<OpenCalls> {
@@ -352,7 +375,7 @@ impl AfterCommit for Outbox {
             open: state.open,
             answered,
             limit: self.calls.max_open,
-            needs_batch: state.open > 0 && state.sender.is_none(),
+            needs_batch: state.open > 0 && !state.is_resumed,
         })
     }
 }
