@@ -153,7 +153,7 @@ bench-nexmark: setup-prebuilt ## Nexmark beside Flink and dbsp, and then `bench-
 		"$$target/release/bench-nexmark" --flink benches/flink/run --dbsp "$$target/dbsp/release/nexmark-dbsp" $(ARGS)
 	benches/peers
 
-bench-views: setup-prebuilt+kafka ## Nexmark as views of SQL, beside Flink; ARGS="--events 2000000 4 9 19"
+bench-views: setup-prebuilt+kafka ## Nexmark as views of SQL, beside Flink; ARGS="--events 2000000 4 9 19" or ARGS=growth
 	cp crates/sql/Cargo.lock benches/views
 	$(CARGO) run --release --manifest-path benches/views/Cargo.toml --target-dir "$${CARGO_TARGET_DIR:-target}/views" -- --flink benches/flink/run $(ARGS)
 

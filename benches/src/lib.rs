@@ -1,6 +1,7 @@
 //! What the programs of this package share.
 
 pub mod generated;
+pub mod loaded;
 pub mod usage;
 
 /// Any error. A benchmark prints it and exits.

@@ -1,14 +1,12 @@
 //! `tables`: a join by time beside `join_table`, and changes to a large group beside those to a small one.
 
 use std::path::Path;
-use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
-use std::sync::{Arc, mpsc};
 
 use millpond::event::Watermarks;
 use millpond::prelude::*;
+use millpond_benches::loaded::{measure, medians};
 
 use crate::Failure;
-use crate::disk::Discard;
 use crate::generated::{Generated, batches, mix, uniform};
 use crate::report::Report;
 use crate::usage::Meter;
@@ -33,21 +31,13 @@ const CHANGES: u64 = 100_000;
 
 pub(crate) fn run(options: &Options, directory: &Path) -> Result<Report, Failure> {
     let meter = Meter::start()?;
-    let medians = |run: &dyn Fn(usize) -> Result<f64, Failure>| -> Result<[f64; 2], Failure> {
-        let runs = (0..options.rounds.max(1)).map(|_| Ok([run(0)?, run(1)?])).collect::<Result<Vec<_>, Failure>>()?;
-        Ok([0, 1].map(|side| {
-            let mut times = Vec::from_iter(runs.iter().map(|run| run[side]));
-            times.sort_by(f64::total_cmp);
-            times[times.len() / 2]
-        }))
-    };
-    let [newest, by_time] = medians(&|side| join(options, directory, side == 1))?;
+    let [newest, by_time] = medians(options.rounds, &|side| join(options, directory, side == 1))?;
     let mut figures = vec![
         ("by_time_per_second".to_owned(), options.records as f64 / by_time),
         ("by_time_to_newest".to_owned(), newest / by_time),
     ];
     for aggregate in ["sum", "max", "count_distinct"] {
-        let [small, large] = medians(&|side| group(directory, aggregate, GROUPS[side]))?;
+        let [small, large] = medians(options.rounds, &|side| group(directory, aggregate, GROUPS[side]))?;
         figures.push((format!("{aggregate}_large_to_small"), large / small));
     }
     let report = Report::new("tables", options.records, &meter.used()?, &[], &[]);
@@ -82,37 +72,4 @@ fn group(directory: &Path, aggregate: &str, rows: u64) -> Result<f64, Failure> {
         results.updates().map(drop)
     });
     Ok(measured?.0)
-}
-
-/// Loads the first `rows` numbers. Returns the seconds that the further batches take, and the number of all results.
-fn measure(
-    directory: &Path,
-    rows: u64,
-    sizes: impl Iterator<Item = u64>,
-    pipeline: impl for<'g> FnOnce(DStream<'g, u64>) -> DStream<'g, ()>,
-) -> Result<(f64, u64), Failure> {
-    let (place, (planned_up_to, planned)) = (tempfile::tempdir_in(directory)?, mpsc::channel());
-    let (gate, results) = (Arc::<AtomicBool>::default(), Arc::<AtomicU64>::default());
-    let builder = StreamingContext::builder("tables").directory(place.path()).batch_interval(milliseconds(20));
-    let context = builder.checkpoint_interval(seconds(1)).graceful_stop_timeout(minutes(10)).open(|graph| {
-        let source = Generated::new(batches(rows, 250_000).chain(sizes), 8, |n| n).hold_at(rows, gate.clone());
-        let counted = results.clone();
-        let counts = pipeline(graph.source("numbers", source.tell(planned_up_to))).count();
-        counts.sink_records("out", at_least_once(Discard), move |count, _, _: &mut _| {
-            counted.fetch_add(*count, Ordering::Relaxed);
-            Ok::<_, Failure>(())
-        });
-        Ok(())
-    })?;
-    let running = context.start()?;
-    let await_batches = || -> Result<u64, Failure> {
-        planned.recv()?;
-        running.await_committed(running.progress().planned + milliseconds(200), minutes(10))?;
-        Ok(running.durations_us().0.iter().sum())
-    };
-    let loaded_us = await_batches()?;
-    gate.store(true, Ordering::Release);
-    let all_us = await_batches()?;
-    running.stop_gracefully()?;
-    Ok(((all_us - loaded_us) as f64 / 1e6, results.load(Ordering::Relaxed)))
 }

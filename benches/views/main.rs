@@ -4,6 +4,7 @@
 mod compare;
 #[path = "../nexmark/events.rs"]
 mod events;
+mod growth;
 #[path = "../nexmark/model.rs"]
 mod model;
 #[path = "../nexmark/output.rs"]
@@ -18,5 +19,5 @@ use compare::Input;
 use millpond_benches::Failure;
 
 fn main() -> Result<(), Failure> {
-    compare::run()
+    if std::env::args().any(|argument| argument == "growth") { growth::run() } else { compare::run() }
 }
