@@ -252,7 +252,7 @@ def test_dead_letters_do_not_cancel_the_effects_of_other_records(tmp_path):
 
 def test_without_a_sink_the_failing_request_is_listed():
     def run(*texts):
-        app = mp.StreamingContext("life", directory="pond", batch_interval=1, checkpoint_interval=3600)
+        app = mp.StreamingContext("life", directory="pond", batch_interval=0.05, checkpoint_interval=3600, partitions=1, edition=2)
         requests = mp.Requests(id_retention=3600)
         app.source("in", requests).map_values(int).answer(requests)
         with pytest.raises(mp.Error, match="many"), app.start() as running:
