@@ -45,12 +45,6 @@ fn value(doubt: Doubt, column: &str, value: serde_json::Value) -> String {
 }
 
 #[test]
-fn doubt_shifted_column() {
-    let table = "CREATE TABLE t (net int, tax int); ALTER TABLE t DROP tax, ADD discount int";
-    assert_eq!(written(Doubt::SHIFTED_COLUMN, "out", table, (100, 19)), "100|19");
-}
-
-#[test]
 fn doubt_untyped_none() {
     let table = "CREATE TABLE t (item text, discount int, cents int, shipped int DEFAULT 0)";
     assert_eq!(written(Doubt::UNTYPED_NONE, "out", table, ("tea", Datum::default(), 300)), "tea||300|0");

@@ -104,8 +104,8 @@ impl Group {
 
     /// Looks up the table of a sink, over a new connection if the last one is lost. Returns the newest committed cursor of the
     /// sink, without fencing.
-    pub(crate) fn join(&self, options: &Options, name: &str) -> Result<Option<Cursor>> {
-        let mut state = self.state();
+    pub(crate) fn join(&self, options: &Options, start: &SinkStart) -> Result<Option<Cursor>> {
+        let (mut state, name) = (self.state(), &start.name);
         if state.session.as_ref().is_none_or(Session::is_closed) {
             state.session = None;
             state.session = Some(Session::open_or_borrow(&self.options, &self.cursors.application)?);
@@ -115,11 +115,20 @@ impl Group {
         }
         state.attempt(|state| {
             let session = state.session()?;
-            let (table, mut cursors) =
+            let (mut table, mut cursors) =
                 session.on_one_server(|| Ok((Table::find(session, options, name)?, self.cursors.peek(session)?)))?;
+            // Another kind of sink may have had this name.
+            let remembered = serde_json::from_slice(&start.remembered).ok();
+            if let Some(used) = state.tables.remove(name).map(|known| known.used).or(remembered) {
+                table.used = used;
+            }
             state.tables.insert(name.to_owned(), table);
             Ok(cursors.remove(name))
         })
+    }
+
+    pub(crate) fn remember(&self, sink: &str) -> Option<Vec<u8>> {
+        serde_json::to_vec(&self.state().tables.get(sink)?.used).ok()
     }
 
     /// Fences every earlier session and returns the cursor, which is final now. `seen` is the generation of the sink's last

@@ -12,6 +12,7 @@ mod group;
 mod mirror;
 mod options;
 mod parts;
+mod places;
 mod rivals;
 mod rows;
 mod session;

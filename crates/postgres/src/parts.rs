@@ -151,8 +151,6 @@ pub(crate) struct Plan {
     pub(crate) sources: Vec<Source>,
     /// Whether values have their columns on the assumption that an unknown part is one value.
     pub(crate) is_assumed: bool,
-    /// Whether a value has its column by a position that a dropped column may have changed.
-    pub(crate) is_shifted: bool,
 }
 
 impl Plan {
@@ -209,9 +207,7 @@ impl Plan {
                 }
             };
             for source in without_name {
-                let at = *next.next().ok_or_else(too_many)?;
-                plan.is_shifted |= options.columns.is_empty() && source != Source::Null && columns[at].follows_dropped;
-                plan.fill(at, source, columns, table)?;
+                plan.fill(*next.next().ok_or_else(too_many)?, source, columns, table)?;
             }
         }
         // A row of a mirror can lose a field.
@@ -262,12 +258,7 @@ impl Plan {
             )
         })?;
         let (filled, sources) = places.into_iter().map(|at| (whole.target.filled[at], whole.sources[at])).unzip();
-        Ok(Plan {
-            target: Target { filled, is_removal: true, ..Target::default() },
-            sources,
-            is_assumed: false,
-            is_shifted: whole.is_shifted,
-        })
+        Ok(Plan { target: Target { filled, is_removal: true, ..Target::default() }, sources, is_assumed: false })
     }
 
     /// Returns where a written row has the columns of the upsert, if it has all.

@@ -182,7 +182,7 @@ impl Sink for PostgresSink {
                 self.joined.insert(Joined { name: start.name.clone(), group, generation: 0 })
             }
         };
-        joined.group.join(&self.options, &joined.name)
+        joined.group.join(&self.options, start)
     }
 
     fn fence(&mut self, start: &SinkStart) -> Result<Option<Cursor>> {
@@ -190,6 +190,10 @@ impl Sink for PostgresSink {
         let (generation, cursor) = joined.group.fence(&joined.name, joined.generation, start)?;
         joined.generation = generation;
         Ok(cursor)
+    }
+
+    fn remember(&self) -> Vec<u8> {
+        self.joined.as_ref().and_then(|joined| joined.group.remember(&joined.name)).unwrap_or_default()
     }
 
     fn begin(&mut self, _: BatchTime, _: &[SourcePositions]) -> Result<()> {

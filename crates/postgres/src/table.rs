@@ -1,5 +1,7 @@
 //! The table that a sink writes to: its columns, the rows that wait, and the statements that insert them.
 
+use std::mem::take;
+
 use millpond_connector::doubt::Doubts;
 use millpond_connector::sink::Records;
 use millpond_connector::{Doubt, Error, ErrorKind, Result};
@@ -8,6 +10,7 @@ use tokio_postgres::Statement;
 
 use crate::options::Options;
 use crate::parts::{Target, position};
+use crate::places::Places;
 use crate::rivals::Rivals;
 use crate::session::Session;
 use crate::values::Form;
@@ -25,7 +28,7 @@ const COLUMNS: &str = "SELECT a.attname, b.types, b.is_array, a.attgenerated <> 
                        a.attnotnull, a.atthasdef \
                        OR a.attidentity <> '', \
                        EXISTS (SELECT FROM pg_range WHERE rngtypid = ANY (b.types)) AS is_range, \
-                       a.attnum > row_number() OVER (ORDER BY a.attnum) AS follows_dropped \
+                       a.attnum \
                        FROM pg_attribute a, LATERAL (WITH RECURSIVE nested (id, is_element) AS (SELECT \
                        a.atttypid, false UNION ALL SELECT coalesce(nullif(t.typbasetype, 0), t.typelem), t.typcategory = 'A' FROM \
                        nested JOIN pg_type t ON t.oid = id WHERE t.typbasetype <> 0 OR t.typcategory = 'A') SELECT array_agg(id) AS \
@@ -74,6 +77,9 @@ pub(crate) struct Table {
     /// A row cannot be deleted and inserted again without other effects.
     notices_deletion: bool,
     columns: Vec<Column>,
+    places: Places,
+    /// The places of the last committed rows, or else those at the first start.
+    pub(crate) used: Places,
     inserts: Vec<Insert>,
     waiting: Waiting,
 }
@@ -90,8 +96,6 @@ pub(crate) struct Column {
     pub(crate) types: Vec<u32>,
     /// The program has named it in `optional_columns`.
     pub(crate) is_optional: bool,
-    /// A column before it was dropped.
-    pub(crate) follows_dropped: bool,
 }
 
 /// The statements for rows with certain columns.
@@ -119,7 +123,8 @@ impl Table {
         let what = format!("cannot look up table {name}");
         let version = session.value(&what, &version_of(name))?;
         let mut options = options.clone();
-        if options.is_mirror && options.upsert.is_none() {
+        let takes_primary_key = options.is_mirror && options.upsert.is_none();
+        if takes_primary_key {
             options.upsert = session.run(&what, session.client().query_one(PRIMARY_KEY, &[name]))?.get(0);
         }
         let keys = options.upsert.as_deref().unwrap_or_default();
@@ -142,8 +147,19 @@ impl Table {
             is_not_null: row.get(4),
             has_default: row.get(5),
             types: row.get(1),
-            follows_dropped: row.get("follows_dropped"),
             is_optional: options.optional_columns.contains(&row.get(0)),
+        };
+        let columns = Vec::from_iter(rows.iter().map(column));
+        let place = |name: &String| {
+            let row = rows.iter().find(|row| row.get::<_, &str>(0) == name)?;
+            Some((name.clone(), row.get("attnum")))
+        };
+        let by_position =
+            columns.iter().filter(|column| options.columns.is_empty() && !column.is_generated && !column.is_optional);
+        let places = Places {
+            table: name.clone(),
+            values: by_position.filter_map(|column| place(&column.name)).collect(),
+            key: keys.iter().filter(|_| takes_primary_key).filter_map(place).collect(),
         };
         let table = Table {
             sink: sink.into(),
@@ -154,7 +170,9 @@ impl Table {
             is_staged: options.upsert.is_some() || found.get("refuses_copy"),
             has_rivals: options.upsert.is_some() && found.get("has_rivals"),
             notices_deletion: found.get("notices_deletion"),
-            columns: rows.iter().map(column).collect(),
+            columns,
+            used: places.clone(),
+            places,
             inserts: Vec::new(),
             waiting: Waiting::default(),
         };
@@ -239,25 +257,24 @@ impl Table {
         Ok(())
     }
 
-    /// Returns the columns that values without a name fill by default.
-    fn by_position(&self) -> impl Iterator<Item = &Column> {
-        self.columns.iter().filter(|column| !column.is_generated && !column.is_optional)
-    }
-
     /// Locks the table, and looks it up again if it was altered.
     fn follow_changes(&mut self, session: &Session, unnamed_values: usize) -> Result<()> {
         let what = format!("cannot write to table {}", self.options.table);
         // Unlike `LOCK`, this needs no right on the whole table.
         let sql = format!("EXPLAIN INSERT INTO {} DEFAULT VALUES; {}", self.sql_name, version_of(&self.sql_name));
         if session.value(&what, &sql)? != self.version {
-            let now = Table::find(session, &self.options, &self.sink)?;
-            let moved = now.by_position().take(unnamed_values).enumerate().find(|(at, column)| {
-                self.by_position().position(|old| old.name == column.name).is_some_and(|old| old != *at)
-            });
-            if let Some((_, column)) = moved.filter(|_| self.options.columns.is_empty()) {
-                return Err(self.refuse(format!("{what}: it was altered, so column `{}` would get another value of a tuple. Name their columns with `columns`", column.name)));
+            let mut now = Table::find(session, &self.options, &self.sink)?;
+            if let Some(column) = now.places.shifted(&self.places, unnamed_values) {
+                return Err(self.refuse(format!("{what}: it was altered, so column `{column}` would get another value of a tuple. Name their columns with `columns`")));
             }
-            *self = Table { waiting: std::mem::take(&mut self.waiting), ..now };
+            // A running mirror keeps its key.
+            now.places.key = take(&mut self.places.key);
+            *self = Table { waiting: take(&mut self.waiting), used: take(&mut self.used), ..now };
+        }
+        if let Some(column) = self.places.shifted(&self.used, unnamed_values) {
+            let detail =
+                format!("table {} was altered, so column `{column}` gets the values of another", self.options.table);
+            Doubts::here().at(&*self.sink).raise(Doubt::SHIFTED_COLUMN, 1, detail)?;
         }
         self.is_locked = true;
         Ok(())
@@ -310,7 +327,9 @@ impl Table {
 
     /// The transaction was committed.
     pub(crate) fn committed(&mut self) {
-        self.is_locked = false;
+        if take(&mut self.is_locked) {
+            self.used.clone_from(&self.places);
+        }
         self.inserts.iter_mut().filter_map(|insert| insert.staged.as_mut()).for_each(|staged| staged.is_used = false);
     }
 
@@ -422,7 +441,6 @@ mod tests {
                 is_not_null,
                 has_default,
                 is_optional,
-                follows_dropped: false,
             };
             let mut out = Vec::new();
             crate::values::write(

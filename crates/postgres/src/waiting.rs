@@ -113,18 +113,10 @@ impl Waiting {
             run.reset_skipped(&mut plans[numbers[&(&run.names, &run.layout)]].target, columns, options, doubts);
         }
         let plan_of = |run: &Run| &plans[numbers[&(&run.names, &run.layout)]];
-        let rows_with = |is_doubtful: fn(&Plan) -> bool| {
-            let bytes = runs.iter().filter(|run| is_doubtful(plan_of(run))).flat_map(|run| &run.rows);
-            bytes.filter(|byte| **byte == b'\n').count() as u64
-        };
-        doubts.raise(
-            Doubt::SHIFTED_COLUMN,
-            rows_with(|plan| plan.is_shifted),
-            format_args!("table {} has lost a column, and values fill the later ones by their position", options.table),
-        )?;
+        let guessed = runs.iter().filter(|run| plan_of(run).is_assumed).flat_map(|run| &run.rows);
         doubts.raise(
             Doubt::UNTYPED_NONE,
-            rows_with(|plan| plan.is_assumed),
+            guessed.filter(|byte| **byte == b'\n').count() as u64,
             format_args!(
                 "a record has a None that may stand for one column of table {} or for several. Unless it is one, the values \
                  after it get the wrong columns",

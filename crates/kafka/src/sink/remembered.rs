@@ -24,9 +24,10 @@ impl Remembered {
         out.into_bytes()
     }
 
-    /// Decodes the output of [`encode`](Self::encode). Empty bytes mean a first start.
+    /// Decodes the output of [`encode`](Self::encode). Empty bytes mean a first start, and so does the JSON of a Postgres sink
+    /// that had this name.
     pub(crate) fn decode(bytes: &[u8]) -> Result<Self> {
-        if bytes.is_empty() {
+        if bytes.is_empty() || bytes.starts_with(b"{\"") {
             return Ok(Remembered::default());
         }
         let mut reader = Reader::new("what a Kafka sink remembers", bytes);

@@ -55,8 +55,8 @@ doubts! {
         "`PostgresSink` writes a `None` as one column, although it may stand for a tuple or for named fields.",
         both: "Name the columns of unnamed values in `columns`, and those of fields that may be missing in `optional_columns`.";
     SHIFTED_COLUMN "shifted_column": Stops,
-        "A value without a name fills a Postgres column after a dropped one, and may have been meant for that.",
-        both: "Name the columns of unnamed values in `columns`.";
+        "A Postgres table was altered while its sink was away, so a value without a name, or the key of a mirror, fills another column.",
+        both: "Name the columns of unnamed values in `columns`, and a mirror's key in `upsert`.";
     DROPPED_OFFSET "dropped_offset": Stops,
         "A Postgres column without a zone drops the offset of a time.",
         both: "Make it a `timestamptz` or `timetz`, or convert the values to UTC.";
