@@ -160,11 +160,11 @@ def calls():
         yield server["connection"]
 
 
-def rows_of(calls, directory, doubt, place, row_type):
+def rows_of(calls, directory, doubt, place, row_type, table="calls"):
     def application(edition):
         own = directory / str(edition)
         app = mp.StreamingContext(f"{doubt}-{edition}", directory=own / "pond", batch_interval=0.02, edition=edition)
-        changes = app.source("in", mp.PostgresSource(calls, "calls", slot=f"{doubt}_{edition}"), row_type)
+        changes = app.source("in", mp.PostgresSource(calls, table, slot=f"{doubt}_{edition}"), row_type)
         changes.flat_map(lambda change: [change.row] if change.row else []).sink("out", mp.FileSink(own / "out", format="json"))
         return app
 
@@ -188,6 +188,15 @@ def test_column_as_duration(calls, tmp_path):
 
 def test_ambiguous_json_column(calls, tmp_path):
     assert rows_of(calls, tmp_path, "ambiguous_json_column", "in:note", dict)[1].endswith('"note":null}')
+
+
+def test_rounded_json_number(calls, tmp_path):
+    psql(
+        calls,
+        """CREATE TABLE costs (id int PRIMARY KEY, parts jsonb);
+        INSERT INTO costs SELECT generate_series(1, 2), '[1.000000000000000001, 2.500000000000000000, 0.10000000000000001]'""",
+    )
+    assert rows_of(calls, tmp_path, "rounded_json_number", "in:parts", dict, "costs")[0] == '{"id":1,"parts":[1.0,2.5,0.1]}'
 
 
 def test_field_without_column(calls, tmp_path):

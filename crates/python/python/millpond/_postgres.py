@@ -6,6 +6,7 @@ import importlib
 import json
 import math
 import re
+import sys
 import typing
 from collections.abc import Mapping
 from datetime import date, datetime, time, timedelta
@@ -79,15 +80,16 @@ class _Column:
             leaf, self._is_list = _only(next(iter(typing.get_args(leaf)), Any)), True
         cls = typing.get_origin(leaf) or leaf
         self._wanted: Any = _Document if cls in _parse.MAPS or _types.is_record(cls) or _types.is_typed_dict(cls) else cls
-        has_decimals = Decimal in _libraries.reachable(annotation, [])
-        self._number: Any = _finite if not has_decimals else Decimal if library else _libraries.Number
+        classes = _libraries.reachable(annotation, [])
+        self._number: Any = _finite if Decimal not in classes else Decimal if library else _libraries.Number
+        self._guesses_floats = Decimal not in classes and float not in classes
 
     def read(self, cell: Cell, is_key: bool = False) -> Any:
         name, type_id, text = cell
         try:
-            value = None if text is None else self._plain(name, type_id, text)
             if is_key and text is not None and self._number is _finite and self._wanted is Any and type_id in _IDS[_Document]:
-                value = json.loads(text, parse_float=_exact)
+                return self._values.parse(json.loads(text, parse_float=_exact))
+            value = None if text is None else self._plain(name, type_id, text)
             # A library checks the whole row, after the validators of the class.
             return value if self._library and not is_key else self._values.parse(value)
         except (TypeError, ValueError) as error:
@@ -108,10 +110,13 @@ class _Column:
             return _array(type_id, functools.partial(self._scalar, column, str if self._wanted is str else cls), text)
         return self._scalar(column, cls, text)
 
+    def _document(self, column: str, text: str) -> Any:
+        return json.loads(text, parse_float=functools.partial(_guessed, column) if self._guesses_floats else self._number)
+
     def _scalar(self, column: str, cls: type, text: str) -> Any:
         """A value that Python lacks, such as the date `infinity`, stays text."""
         try:
-            value = json.loads(text, parse_float=self._number) if cls is _Document else _OF_TEXT.get(cls, cls)(text)
+            value = self._document(column, text) if cls is _Document else _OF_TEXT.get(cls, cls)(text)
         except (ArithmeticError, LookupError, ValueError):
             return text
         if cls is int and self._wanted is timedelta and not self._library:
@@ -129,6 +134,14 @@ class _Column:
 def _finite(text: str) -> float:
     if math.isinf(number := float(text)):
         raise TypeError("a number is too large for a float. Annotate it as Decimal")
+    return number
+
+
+def _guessed(column: str, text: str) -> float:
+    number = _finite(text)
+    # Some programs print a float with more digits than it needs.
+    if len(text) > sys.float_info.dig and _loss.is_rounded(exact := Decimal(text)) and exact != Decimal(f"{number:.17g}"):
+        _doubts.raise_("rounded_json_number", f"column {column} has a number that a float rounds", column)
     return number
 
 

@@ -13,6 +13,9 @@ doubts! {
     ROUNDED_INTEGER "rounded_integer": Stops,
         "A float rounds a large integer, in a field that is read or in a column of Postgres.",
         both: "Make the field or the column an integer or a decimal.";
+    ROUNDED_JSON_NUMBER "rounded_json_number": Stops,
+        "A number in a JSON column of Postgres has more digits than the `float` that it becomes.",
+        python: "Annotate the number as `Decimal` or `float`, or the field as `str`.";
     NAN_AS_NULL "nan_as_null": FailsRecord,
         "A sink writes NaN or infinity as `null`, because JSON has neither.",
         both: "Replace such numbers before the sink.";
