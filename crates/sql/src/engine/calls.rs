@@ -35,6 +35,8 @@ pub(super) enum Call {
     Untyped,
     /// Marks the argument of a `sum`, which takes a column without a type for integers.
     AsNumber,
+    /// Keeps the planner from taking its argument for another one with the same name.
+    Apart,
     /// Gives its argument a name, where no alias can stand.
     Named(String),
     /// A product or a quotient of the type [`DECIMAL`](types::DECIMAL).
@@ -60,7 +62,9 @@ impl Call {
         match self {
             Call::Typed(field) => converted(0)
                 .map_err(|error| super::external(super::failed(error).context(format!("column `{}`", field.name())))),
-            Call::Convert(_) | Call::Untyped | Call::AsNumber | Call::AsText | Call::Named(_) => converted(0),
+            Call::Convert(_) | Call::Untyped | Call::AsNumber | Call::AsText | Call::Apart | Call::Named(_) => {
+                converted(0)
+            }
             Call::OneZero => Ok(numeric::add(&arguments[0], &ScalarValue::new_zero(result.data_type())?.to_scalar()?)?),
             Call::Repeated => times::repeated(&arguments[0], &arguments[1]),
             Call::Masked => types::masked(&arguments[0]),
@@ -113,6 +117,7 @@ impl ScalarUDFImpl for Call {
             Call::AsText => "as_text",
             Call::AsNumber => "as_number",
             Call::Untyped => "untyped",
+            Call::Apart => "apart",
             Call::Named(_) => "named",
             Call::Decimal(Operator::Multiply) => "decimal_mul",
             Call::Decimal(_) => "decimal_div",
@@ -127,6 +132,7 @@ impl ScalarUDFImpl for Call {
     fn schema_name(&self, arguments: &[Expr]) -> Result<String> {
         Ok(match (self, arguments) {
             (Call::Named(name), _) => name.clone(),
+            (Call::Apart, [only]) => format!("({only})"),
             (Call::Decimal(operator) | Call::Signed(operator), [left, right]) => {
                 format!("{} {operator} {}", left.schema_name(), right.schema_name())
             }
@@ -150,9 +156,16 @@ impl ScalarUDFImpl for Call {
             (Call::TryUuid, _) => return Ok(Arc::new(types::uuid(""))),
             (Call::AsText, of) if of.is_temporal() || matches!(of, DataType::Decimal256(..)) => plain(DataType::Utf8),
             (Call::AsNumber, DataType::Null) => plain(DataType::Int64),
-            (Call::AsText | Call::AsNumber | Call::Masked | Call::Repeated | Call::OneZero | Call::Named(_), of) => {
-                plain(of.clone())
-            }
+            (
+                Call::AsText
+                | Call::AsNumber
+                | Call::Masked
+                | Call::Repeated
+                | Call::OneZero
+                | Call::Apart
+                | Call::Named(_),
+                of,
+            ) => plain(of.clone()),
             (Call::Decimal(_), _) => plain(types::DECIMAL),
             (Call::Untyped, _) => plain(DataType::Null),
             (Call::Signed(_), _) => plain(DataType::Int64),

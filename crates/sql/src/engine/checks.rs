@@ -2,9 +2,9 @@
 
 use std::ops::ControlFlow;
 
-use datafusion::common::plan_err;
 use datafusion::common::tree_node::{TreeNode, TreeNodeRecursion};
-use datafusion::error::Result;
+use datafusion::common::{SchemaError, plan_err};
+use datafusion::error::{DataFusionError, Result};
 use datafusion::execution::SessionState;
 use datafusion::logical_expr::{Expr, LogicalPlan, ScalarUDF, Volatility};
 use datafusion::prelude::SQLOptions;
@@ -14,7 +14,7 @@ use datafusion::sql::sqlparser::dialect::GenericDialect;
 use datafusion::sql::sqlparser::tokenizer::{Token, Tokenizer};
 
 use super::calls::Call;
-use super::{Dialect, batch_time, names, syntax, using};
+use super::{Dialect, batch_time, names, syntax, types, using};
 
 /// Maximum number of words and operators in a query. It bounds the planner's recursion: a stack overflow ends the process.
 const MAX_TOKENS: usize = 4000;
@@ -49,7 +49,12 @@ pub(crate) fn size(sql: &str) -> Result<()> {
 type CheckCall = fn(&str, &ScalarUDF, &ast::FunctionArguments) -> Result<()>;
 
 /// Parses a query, and checks its calls. The plan is too late for that: planning evaluates the arguments of table functions.
-fn parse(state: &SessionState, sql: &str, check_call: CheckCall) -> Result<Statement> {
+fn parse(
+    state: &SessionState,
+    sql: &str,
+    check_call: CheckCall,
+    has_twins: bool,
+) -> Result<(Statement, using::Written)> {
     size(sql)?;
     let mut statement = state.sql_to_statement(sql, &state.config_options().sql_parser.dialect)?;
     super::json::rewrite(&mut statement);
@@ -70,21 +75,33 @@ fn parse(state: &SessionState, sql: &str, check_call: CheckCall) -> Result<State
     let Statement::Statement(parsed) = inner else { return plan_err!("only queries are allowed") };
     let visit = |expression: &ast::Expr| check(expression).map_or_else(ControlFlow::Break, ControlFlow::Continue);
     ast::visit_expressions(&**parsed, visit).break_value().map_or(Ok(()), Err)?;
+    let mut written = using::Written::default();
     if Dialect::of(state.config()) > Dialect::Stored {
+        written = using::prepare(parsed);
         syntax::prepare(parsed);
+        if has_twins {
+            syntax::tell_casts_apart(parsed);
+        }
     }
-    Ok(statement)
+    Ok((statement, written))
 }
 
 async fn plan(state: &SessionState, sql: &str, check_call: CheckCall) -> Result<LogicalPlan> {
-    let mut tried = vec![sql.to_owned()];
+    let (mut tried, mut has_twins) = (vec![sql.to_owned()], false);
     loop {
         let sql = &tried[tried.len() - 1];
-        let error = match state.statement_to_plan(parse(state, sql, check_call)?).await {
+        let (statement, written) = parse(state, sql, check_call, has_twins)?;
+        let error = match state.statement_to_plan(statement).await {
             Ok(plan) if Dialect::of(state.config()) == Dialect::Stored => return Ok(plan),
-            Ok(plan) => return using::merge_keys(plan, sql),
+            Ok(plan) => return using::merge_keys(plan, &written),
             Err(error) => error,
         };
+        if let DataFusionError::SchemaError(error, _) = error.find_root()
+            && matches!(**error, SchemaError::DuplicateUnqualifiedField { .. })
+            && !std::mem::replace(&mut has_twins, true)
+        {
+            continue;
+        }
         let next = names::respelled(state, sql, &error).await;
         tried.push(next.filter(|next| tried.len() <= MAX_RESPELLED && !tried.contains(next)).ok_or(error)?);
     }
@@ -169,6 +186,14 @@ fn bounded(name: &str, function: &ScalarUDF, arguments: &ast::FunctionArguments)
         return Ok(());
     }
     plan_err!("`{name}()` could exceed the memory limit. Pass it a constant of at most {MAX_GENERATED}")
+}
+
+/// Refuses an analyzed plan with a constant that is no value of its type.
+pub(crate) fn constants(plan: &LogicalPlan) -> Result<()> {
+    for_each_expression(plan, &mut |expression| match Call::of(expression) {
+        Some((Call::Convert(to), [Expr::Literal(value, _)])) => types::convert(&value.to_array()?, to).map(drop),
+        _ => Ok(()),
+    })
 }
 
 pub(crate) fn uses_batch_time(plan: &LogicalPlan) -> Result<bool> {

@@ -110,7 +110,7 @@ pub(crate) fn session(config: SessionConfig, environment: Arc<RuntimeEnv>) -> Se
         state
             .scalar_functions()
             .get_or_insert_default()
-            .extend([calls::Call::AsText, calls::Call::Untyped].map(|call| Arc::new(call.into())));
+            .extend([calls::Call::AsText, calls::Call::Untyped, calls::Call::Apart].map(|call| Arc::new(call.into())));
         let mut analyzer = Analyzer::new().rules;
         // The last rule is DataFusion's own coercion.
         analyzer.insert(analyzer.len() - 1, Arc::new(stored::CastStored));

@@ -92,7 +92,17 @@ fn arguments(list: &mut ast::FunctionArgumentList) -> impl Iterator<Item = &mut 
     })
 }
 
-fn mark(value: &mut ast::Expr, call: &Call) {
+/// The name of an expression leaves out its casts, so DataFusion refuses `sum(a)` beside `sum(cast(a as int))`.
+pub(super) fn tell_casts_apart(statement: &mut ast::Statement) {
+    let _ = ast::visit_expressions_mut(statement, |expression| {
+        if matches!(expression, ast::Expr::Cast { .. } | ast::Expr::AtTimeZone { .. }) {
+            mark(expression, &Call::Apart);
+        }
+        ControlFlow::<()>::Continue(())
+    });
+}
+
+pub(super) fn mark(value: &mut ast::Expr, call: &Call) {
     *value = function(call.name(), [take(value)]);
 }
 

@@ -57,20 +57,29 @@ fn is_since_epoch(time: &Expr, scope: &Scope<'_>) -> bool {
             .iter()
             .map(|count| scope.type_of(count))
             .any(|of| of.is_numeric() || matches!(of, Timestamp(_, Some(_)))),
-        _ => {
-            let mut is_found = false;
-            let _ = time.apply_children(|part| {
-                is_found |= is_since_epoch(part, scope);
-                Ok(TreeNodeRecursion::Continue)
-            });
-            is_found
-        }
+        _ => has_part(time, |part| is_since_epoch(part, scope)),
     }
+}
+
+/// Returns whether a time stands for what the clocks of its zone show, as a point in time `at time zone` does.
+fn is_on_clocks(time: &Expr, scope: &Scope<'_>) -> bool {
+    match (time, Call::of(time)) {
+        _ if !matches!(scope.type_of(time), Timestamp(_, Some(zone)) if *zone != *UTC) => false,
+        (Expr::Column(column), _) => scope.comes_from(column, is_on_clocks),
+        (_, Some((Call::Convert(_), [inner]))) => matches!(scope.type_of(inner), Timestamp(_, Some(_))),
+        _ => has_part(time, |part| is_on_clocks(part, scope)),
+    }
+}
+
+fn has_part(whole: &Expr, test: impl Fn(&Expr) -> bool) -> bool {
+    let search =
+        whole.apply_children(|part| Ok(if test(part) { TreeNodeRecursion::Stop } else { TreeNodeRecursion::Continue }));
+    matches!(search, Ok(TreeNodeRecursion::Stop))
 }
 
 /// Gives one type to times that are compared, or that take each other's place. DataFusion would choose the coarsest unit, and
 /// take a day for longer than any number of hours.
-pub(super) fn unify(values: &mut [(&mut Expr, &Scope<'_>)]) {
+pub(super) fn unify(values: &mut [(&mut Expr, &Scope<'_>)], are_compared: bool) {
     let (mut unit, mut zones) = (Microsecond, Vec::new());
     for (value, scope) in &*values {
         if let Timestamp(own, zone) = scope.type_of(value) {
@@ -81,7 +90,11 @@ pub(super) fn unify(values: &mut [(&mut Expr, &Scope<'_>)]) {
             zones.push(zone);
         }
     }
-    let timestamp = (!zones.is_empty()).then(|| Timestamp(unit, zones.into_iter().flatten().next()));
+    // No zone would keep the hours and days of all others.
+    let first = zones.iter().flatten().next();
+    let on_clocks = values.iter().filter(|(value, scope)| is_on_clocks(value, scope)).count();
+    let is_local = on_clocks > usize::from(are_compared) && zones.iter().flatten().any(|zone| Some(zone) != first);
+    let timestamp = (!zones.is_empty()).then(|| Timestamp(unit, first.filter(|_| !is_local).cloned()));
     for (value, scope) in values {
         match (scope.type_of(value), &timestamp) {
             (of, Some(to)) if of.is_string() || matches!(of, Timestamp(..) | Date32 | Date64) => {

@@ -82,7 +82,6 @@ pub(crate) fn convert_as(column: &ArrayRef, to: &Field, meant: &Field) -> Result
         (Timestamp(unit, found), Utf8, Timestamp(_, zone)) if found.is_some() != zone.is_some() => {
             cast(&times(column, &Timestamp(*unit, zone.clone()))?, &Utf8)
         }
-        (Timestamp(unit, None), Timestamp(_, zone @ Some(_)), _) => by_way_of(&Timestamp(*unit, zone.clone())),
         (Utf8 | Struct(_) | Timestamp(..), wanted @ Timestamp(..), _)
         | (Struct(_) | Interval(_) | Duration(_), wanted @ Duration(_), _)
         | (Timestamp(..) | Interval(_) | Duration(_), wanted @ Struct(_), _) => times(column, wanted),
@@ -198,6 +197,21 @@ fn nanoseconds(column: &ArrayRef, to: &DataType) -> Result<Vec<Option<i128>>> {
             };
             Ok(scaled(column, unit_ns(*unit))?.into_iter().map(|ns| ns.map(local)).collect())
         }
+        // As in Postgres, a time that the clocks show twice is the later one, and one that they skip has the offset from before.
+        (DataType::Timestamp(unit, None), DataType::Timestamp(_, Some(zone))) => {
+            let zone: Tz = zone.parse()?;
+            let instant = |ns: i128| {
+                let before = |seconds: i128| {
+                    DateTime::from_timestamp((ns.div_euclid(SECOND_NS) - seconds) as i64, 0)
+                        .unwrap_or_default()
+                        .naive_utc()
+                };
+                let offset = zone.offset_from_local_datetime(&before(0)).latest();
+                let offset = offset.unwrap_or_else(|| zone.offset_from_utc_datetime(&before(86_400)));
+                ns - i128::from(offset.fix().local_minus_utc()) * SECOND_NS
+            };
+            Ok(scaled(column, unit_ns(*unit))?.into_iter().map(|ns| ns.map(instant)).collect())
+        }
         (DataType::Timestamp(unit, _) | DataType::Duration(unit), _) => scaled(column, unit_ns(*unit)),
         (DataType::Struct(fields), _) if fields.len() == 2 => {
             let parts = column.as_struct().columns();
@@ -221,6 +235,7 @@ fn parse_time(text: &str, zone: &Tz) -> Result<i128> {
     let far = || text.parse::<DateTime<Utc>>().or_else(|_| text.parse().map(|time: NaiveDateTime| time.and_utc()));
     let time = match string_to_datetime(zone, text) {
         Ok(time) => time.to_utc(),
+        Err(_) if text.len() == "2026-01-01 09:00".len() => return parse_time(&format!("{text}:00"), zone),
         Err(error) => far().ok().filter(|_| text.starts_with(['+', '-'])).ok_or(error)?,
     };
     Ok(i128::from(time.timestamp()) * SECOND_NS + i128::from(time.timestamp_subsec_nanos()))

@@ -224,6 +224,8 @@ impl<'g> Views<'g> {
                 );
             }
             let plan = state.analyzer().execute_and_check(plan, state.config_options(), |_, _| {})?;
+            // An edit of the constant would not fit the state any more.
+            checks::constants(&plan)?;
             Ok((translate(&declared, &plan)?, plan.schema().clone()))
         });
         let ((node, ids, columns), names) = planned.map_err(refused)?;

@@ -201,6 +201,12 @@ fn times_keep_their_zones_and_reach_the_year_9999() {
         where sold at time zone 'Europe/Berlin' >= timestamp '2026-03-02 00:00:00' => 1300
         where sold = timestamp '2026-03-01 09:00:00' at time zone 'Europe/Berlin' => 1100
         select extract(hour from t at time zone 'Europe/Berlin') from (select to_timestamp_millis(0) t) => 1
+        extract(hour from case when cents = 1300 then sold at time zone 'Europe/Berlin' else sold at time zone 'Asia/Tokyo' end) => 0 17 17
+        select extract(hour from t) from (select max(sold) at time zone 'UTC' t from batch union all select max(sold) at time zone 'Asia/Tokyo' from batch) => 23 8
+        select timestamp '2026-10-25 02:30:00' at time zone 'Europe/Berlin' => 2026-10-25T02:30:00+01:00
+        select timestamp '2026-03-29 02:30:00' at time zone 'Europe/Berlin' => 2026-03-29T03:30:00+02:00
+        where sold > '2026-03-01 23:00' => 1300
+        count(distinct sold) - count(distinct cast(sold as date)) => 2
         select cast('9999-12-31' as timestamp) => 9999-12-31T00:00:00
         select t from (values (timestamp '9999-12-31')) v(t) => 9999-12-31T00:00:00
         max(date_trunc('month', terms.ends)) => 9999-12-01T00:00:00
@@ -318,6 +324,10 @@ fn nulls_and_duplicates_count() {
         select shop from (select * from batch left join (select 'c' shop) a using (shop)) => a a b
         select shop from (select * from batch full join (select 'c' shop) o using (shop)) => a a b c
         select k from (select batch.*, shop k from batch full join (select 'c' shop) o using (shop)) => a a b c
+        select count(shop) * 100 + count(batch.shop) * 10 + count(o.shop) from batch full join (select 'c' shop) o using (shop) => 431
+        select shop from (select shop, batch.* exclude (shop) from batch full join (select 'c' shop) o using (shop)) => a a b c
+        select shop from (select a.* from batch a) a full join (select 'c' shop) o using (shop) => a a b c
+        select shop from batch full join (select 'c' shop) o using (shop) order by batch.shop => ! under another name
         select batch.shop from batch full join (select 'c' shop) o using (shop) => - a a b
         select shop from batch natural full join (select 'c' shop) o group by shop order by shop => a b c",
     );
