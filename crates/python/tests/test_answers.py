@@ -31,6 +31,13 @@ def requests():
     return mp.Requests(id_retention=3600)
 
 
+def test_served_state_is_never_older_than_an_answer(app, requests):
+    totals(app.source("in", requests)).served().answer(requests)
+    with app.start() as running:
+        total = running.state("total")
+        assert [id for id in range(100) if requests.ask_blocking(1, id=str(id)) != total.get("all")] == []
+
+
 def test_tasks_and_threads_get_one_answer_for_each_id(app, requests):
     async def ask_all():
         return await asyncio.gather(*(requests.ask(Decimal(1), id=str(id % 50)) for id in range(100)))

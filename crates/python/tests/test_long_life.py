@@ -16,6 +16,7 @@ from pathlib import Path
 import millpond as mp
 import pytest
 from conftest import LIMIT_SECONDS, lines_in, put, until
+from pipelines import collect, source
 from pyarrow import parquet
 from test_changes import psql
 from test_connectors import create
@@ -252,7 +253,9 @@ def test_dead_letters_do_not_cancel_the_effects_of_other_records(tmp_path):
 
 def test_without_a_sink_the_failing_request_is_listed():
     def run(*texts):
-        app = mp.StreamingContext("life", directory="pond", batch_interval=0.05, checkpoint_interval=3600, partitions=1, edition=2)
+        app = mp.StreamingContext(
+            "life", directory="pond", batch_interval=0.05, checkpoint_interval=3600, partitions=1, edition=2
+        )
         requests = mp.Requests(id_retention=3600)
         app.source("in", requests).map_values(int).answer(requests)
         with pytest.raises(mp.Error, match="many"), app.start() as running:
@@ -396,3 +399,13 @@ def test_systemd_hears_of_readiness_life_and_the_stop(start):
         program.process.terminate()
         until("the stop", lambda: systemd.recv(100) == b"STOPPING=1")
     assert program.wait() == 0
+
+
+def test_the_dead_letter_of_a_record_that_a_watermark_releases_has_that_record(pond):
+    def build(app):
+        ordered = source(app).event_time("time", lambda pair: pair[1], out_of_orderness=0).in_time_order("order")
+        collect(ordered.map(lambda pair: 1 // (pair[1] - 1000)))
+        collect(app.dead_letters(1).map(lambda letter: letter.value), "letters")
+
+    test = pond(build).feed("in", [("a", 1000)]).tick().feed("in", [("a", 9000)]).tick(2)
+    assert test.output("letters") == ["1000"]

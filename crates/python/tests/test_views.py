@@ -227,3 +227,28 @@ def test_each_change_is_written_once_through_kills(start, tmp_path):
         program.until("the count", lambda due=round: len(lines_in(tmp_path / "out")) >= due)
         program.end(signal.SIGKILL)
     assert lines_in(tmp_path / "out") == ["be\t2", "be\t4", "be\t6", "be\t8"]
+
+
+class Reading(NamedTuple):
+    value: int
+    time: int
+
+
+def test_a_row_that_fails_after_a_window_takes_no_other_row_with_it(pond):
+    query = """select value from (select value, row_number() over (partition by window_start order by value) n
+        from tumble(readings, time, interval '1 second')) where n <= 3"""
+
+    def build(app):
+        readings = app.source("in", mp.Channel[Reading]()).event_time("time", lambda one: one.time, out_of_orderness=0)
+        collect(app.sql("top", query, readings=readings).stream().map(lambda row: 8 // row["value"]))
+        collect(app.dead_letters(1), "letters")
+
+    test = pond(build).feed("in", [Reading(value, 1000) for value in range(4)]).tick()
+    test.feed("in", [Reading(1, 9000)]).tick(2).crash().tick()
+    assert (sorted(test.output("out")), len(test.output("letters"))) == ([4, 8], 1)
+
+
+def test_a_view_with_an_impossible_constant_is_refused_before_its_first_row(pond):
+    with pytest.raises(mp.ConfigurationError, match="2026-02-30"):
+        query = "select shop from orders where sold > '2026-02-30'"
+        pond(lambda app: collect(app.sql("v", query, orders=orders_of(app)).stream())).tick()

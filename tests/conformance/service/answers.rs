@@ -50,6 +50,18 @@ fn an_id_has_one_answer_in_all_threads_and_lives() {
 }
 
 #[test]
+fn a_timeout_holds_while_the_driver_does_nothing() {
+    let (app, (asker, source)) = (App::new(), requests(minutes(60)));
+    let unstarted = app.builder().open(|graph| {
+        totals(graph.source("in", source)).answer("in", &asker);
+        Ok(())
+    });
+    let patient = asker.ask("a", 1, minutes(60));
+    assert_eq!(asker.ask("b", 0, milliseconds(20)).wait().unwrap_err().kind(), ErrorKind::Retry);
+    drop((patient, unstarted.unwrap()));
+}
+
+#[test]
 fn after_its_retention_an_id_is_a_new_request() {
     let (app, (asker, source)) = (App::new(), requests(milliseconds(200)));
     let running = app.start(|graph| totals(graph.source("in", source)).answer("in", &asker));

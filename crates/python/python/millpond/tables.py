@@ -75,8 +75,11 @@ class Table(Stream, Generic[K, R]):
         return self._each(name, "a map", checked(function, "map"))
 
     def _each(self, name: str, kind: str, function: Callable[[K, R], Any]) -> Table[K, Any]:
-        rows = self.updates().map(lambda pair: (pair[0], None if pair[1] is None else function(pair[0], pair[1])))
-        return self._derive(rows, name, kind)
+        def of_row(pair: tuple[K, R | None]) -> tuple[K, Any]:
+            return pair[0], None if pair[1] is None else function(pair[0], pair[1])
+
+        updates = self.updates()
+        return self._derive(updates._of(updates._step("map", of_row, can_be_split=False)), name, kind)
 
     def _derive(self, rows: DStream[Any], name: str, kind: str) -> Table[Any, Any]:
         table: Table[Any, Any] = Table(rows, name)

@@ -200,7 +200,6 @@ impl Driver {
             self.barriers.due,
             self.calls_due(now),
             self.backlog_due(now),
-            self.contacts.due(),
             self.clock.runtime.has_threads().then(|| now + SAMPLE_LIMIT),
         ]
         .into_iter()
@@ -354,7 +353,6 @@ impl Driver {
 
     fn pass_barriers(&mut self) {
         self.barriers.pass(&self.machine, &self.inputs, self.clock.now());
-        self.contacts.each(|part| part.expire(self.clock.now()));
     }
 
     fn show(&mut self) {

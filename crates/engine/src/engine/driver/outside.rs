@@ -18,7 +18,7 @@ use crate::engine::base::machine::Event;
 use crate::engine::parts::barriers::Barrier;
 use crate::engine::parts::mailbox::{Mailbox, Message};
 use crate::rdd::Skipped;
-use crate::stream::{AfterCommit, GraphParts, Occasion, OpenCalls, Outside};
+use crate::stream::{AfterCommit, GraphParts, Occasion, OpenCalls, Outside, Readable};
 
 /// Interval at which a graceful stop looks at the open calls.
 const STOP_STEP: Duration = Duration::from_millis(10);
@@ -26,6 +26,8 @@ const STOP_STEP: Duration = Duration::from_millis(10);
 pub(super) struct Contacts {
     pub(super) outside: Arc<Outside>,
     after_commit: Vec<Arc<dyn AfterCommit>>,
+    /// The state that a handler may read as soon as it has its answer.
+    readable: Vec<Readable>,
     /// The answers of a batch that are not logged. If the batch fails, its next attempt gets them.
     pub(super) unlogged: BTreeMap<BatchTime, Answers>,
     /// The newest batch that a subscriber may have seen.
@@ -46,6 +48,7 @@ impl Contacts {
         Contacts {
             outside,
             after_commit,
+            readable: if parts.has_answers { parts.readable.clone() } else { Vec::new() },
             unlogged: BTreeMap::new(),
             published: BatchTime::default(),
             has_effects: parts.with_effects.is_some(),
@@ -72,10 +75,6 @@ impl Contacts {
     /// What the operators drop has types of the user.
     pub(super) fn each(&self, work: impl Fn(&dyn AfterCommit)) {
         self.after_commit.iter().for_each(|part| guard::call_or_log(Place::Drop, "a record", || work(&**part)));
-    }
-
-    pub(super) fn due(&self) -> Option<Instant> {
-        self.after_commit.iter().filter_map(|part| part.deadline()).min()
     }
 
     pub(super) fn open_calls(&self) -> impl Iterator<Item = OpenCalls> {
@@ -171,6 +170,7 @@ impl Driver {
     /// Sends the calls and publishes the records of the batches up to a committed one.
     pub(super) fn release(&mut self, committed: BatchTime) {
         self.contacts.published = self.contacts.published.max(committed);
+        self.contacts.readable.iter().for_each(|state| state.show_no_older_than(committed));
         self.contacts.each(|part| part.committed(committed));
         self.settle_orders(committed);
     }

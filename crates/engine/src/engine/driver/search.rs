@@ -161,7 +161,9 @@ impl Search<'_> {
         let none = Arc::new(Probe::default());
         if self.trial(Some(&none))?.is_some() {
             self.is_older = true;
-            return Err(no_help("the batch also fails without the records that can be left out"));
+            return Err(no_help(
+                "the batch also fails without the records that can be left out. If a stored row of a table is the cause, correct it in its source, and give the order `replan`",
+            ));
         }
         Ok(none
             .seen()

@@ -1,7 +1,6 @@
 //! The futures that wait for a commit.
 
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
 use millpond_connector::error::{Error, ErrorKind};
@@ -54,11 +53,7 @@ impl Barriers {
                 barrier.batch = Some(machine.planned);
             }
             if let Some(batch) = barrier.batch.filter(|batch| *batch <= machine.committed) {
-                // The view of a served operator follows the commit by a moment.
-                barrier
-                    .readable
-                    .iter()
-                    .for_each(|state| _ = state.answered.fetch_max(batch.as_ms(), Ordering::Relaxed));
+                barrier.readable.iter().for_each(|state| state.show_no_older_than(batch));
                 barrier.promise.set(Ok(batch));
             } else if deadline.is_some_and(|deadline| deadline <= now) {
                 let what = format!("waited {:?} for a commit. The records are still processed", barrier.timeout);

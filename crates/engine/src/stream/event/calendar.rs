@@ -10,6 +10,7 @@ use super::rules::{CallOf, Rules};
 use super::watermarks::END_MS;
 use super::window::Window;
 use crate::rdd::Value;
+use crate::stream::outside::{Show, json};
 use crate::stream::state::Part;
 
 /// The beginning of the year 9999. Calendars end soon after it, so all later times share one window.
@@ -84,6 +85,7 @@ impl<V, A: Value, Add: Fn(Option<A>, V) -> A + Send + Sync + 'static> Rules<V> f
     const KIND: &'static str = "event_time_calendar";
     type State = Open<A>;
     type Output = (Window, A);
+    const SHOW: Show<Self::Output> = json;
     type First = u64;
     type Second = u64;
 

@@ -13,6 +13,7 @@ use super::rules::{CallOf, Rules};
 use super::window::{Extent, Window, Windowed};
 use crate::rdd::{Key, Value};
 use crate::stream::collections::keep_best;
+use crate::stream::outside::{Show, json};
 use crate::stream::state::{Part, Timeline, or_fail};
 
 /// Follows the name of `count_distinct` in that of its second operator.
@@ -99,6 +100,7 @@ impl<V: Value> Rules<V> for Groups {
     const KIND: &'static str = "event_time_groups";
     type State = (Vec<(u64, V)>, OpenWindows<()>);
     type Output = (Window, Vec<V>);
+    const SHOW: Show<Self::Output> = json;
     type First = (u64, V);
     type Second = Kept<()>;
 

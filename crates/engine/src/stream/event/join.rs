@@ -9,6 +9,7 @@ use super::EventStream;
 use super::rules::{CallOf, Holds, Rules};
 use super::watermarks::ms;
 use crate::rdd::{Key, Value};
+use crate::stream::outside::{Show, json};
 use crate::stream::state::{Part, Timeline};
 
 /// A record of one of the two streams of a join.
@@ -112,6 +113,7 @@ impl<V: Value, W: Value> Rules<Side<V, W>> for Join {
     const KIND: &'static str = "event_time_join";
     type State = Waiting<V, W>;
     type Output = (V, Option<W>);
+    const SHOW: Show<Self::Output> = json;
     type First = (u64, V, bool);
     type Second = (u64, W);
 

@@ -20,6 +20,9 @@ use millpond_connector::source::chunk_len;
 use millpond_state::{KeyBytes, Measure, Operator, PartitionGuard, Slot};
 use serde::{Deserialize, Serialize};
 
+/// A larger result is left out of its dead letter, which has to fit into a record of Kafka.
+const SHOWN_BYTES: usize = 256 << 10;
+
 use super::inputs::{Advanced, Inputs};
 use super::late::{Late, Lates};
 use super::mark::Mark;
@@ -269,7 +272,11 @@ impl<K: Key, V: Send + 'static, R: Rules<V>> EventRdd<K, V, R> {
                 call.select(key);
                 self.rules.complete(&mut known.state, key, until_ms, call)?;
                 if !R::SCREENS && call.due.screens() {
-                    call.out.retain(|(time_ms, _)| call.due.admits("a result", key, *time_ms, &|| None));
+                    call.out.retain(|(time_ms, result)| {
+                        call.due.admits("a result", key, *time_ms, &|| {
+                            R::SHOW(result).filter(|json| json.len() <= SHOWN_BYTES)
+                        })
+                    });
                 }
                 if let Some(due_ms) = self.next_entry_ms(of_key) {
                     agenda.enter(due_ms, key);

@@ -41,6 +41,7 @@ mod revised;
 mod rules;
 mod safeguards;
 mod schema;
+mod screened;
 mod session;
 pub(super) mod shuffle;
 mod table_join;

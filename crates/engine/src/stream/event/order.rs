@@ -8,6 +8,7 @@ use super::EventStream;
 use super::rules::{CallOf, Holds, Rules};
 use super::watermarks::ms;
 use crate::rdd::{Key, Value};
+use crate::stream::outside::{Show, json};
 use crate::stream::state::{Part, Timeline};
 
 impl<'g, K: Key, V: Value> EventStream<'g, (K, V)> {
@@ -65,6 +66,7 @@ impl<V: Value> Rules<V> for InOrder {
     type First = (u64, V);
     type Second = u64;
     type Output = V;
+    const SHOW: Show<Self::Output> = json;
 
     fn parts() -> Vec<Part> {
         vec![Part::at::<V>(&["state", "*", "1"])]

@@ -13,6 +13,7 @@ use super::watermarks::ms;
 use super::window::{Window, Windowed};
 use crate::rdd::{Key, Value};
 use crate::stream::collections::keep_best;
+use crate::stream::outside::{Show, json};
 use crate::stream::state::Part;
 use crate::stream::{DStream, MaterializedTable};
 
@@ -226,6 +227,7 @@ where
     const KIND: &'static str = "event_time_revised";
     type State = OpenWindows<A>;
     type Output = (Window, Revision<A>);
+    const SHOW: Show<Self::Output> = json;
     type First = Kept<A>;
     type Second = u64;
 

@@ -7,7 +7,7 @@ use millpond_connector::error::Result;
 
 use crate::exec::Task;
 use crate::rdd::Value;
-use crate::stream::outside::Due;
+use crate::stream::outside::{Due, Show};
 use crate::stream::state::{Item, Overflow, PageTable, Pages, Part};
 use crate::stream::{AnyOperator, BatchRun, Graph};
 
@@ -34,6 +34,8 @@ pub(super) trait Rules<V>: Send + Sync + 'static {
     const KIND: &'static str;
     /// Whether [`complete`](Self::complete) asks [`Call::due`] before it calls a function. Otherwise its results are screened.
     const SCREENS: bool = false;
+    /// Gives a result to its dead letter.
+    const SHOW: Show<Self::Output> = |_| None;
     type State: Value + Default;
     type Output: Send + 'static;
     /// The items of up to two timelines in the state. An unused one has `u64`.

@@ -12,6 +12,7 @@ use super::rules::{CallOf, Holds, Rules};
 use super::{EventStream, Side};
 use crate::rdd::{Key, Value};
 use crate::stream::as_table::{CompleteUntil, DROPS, History, Version};
+use crate::stream::outside::{Show, json};
 use crate::stream::scope::Scope;
 use crate::stream::state::{Part, Timeline};
 use crate::stream::{BatchRun, MaterializedTable};
@@ -160,6 +161,7 @@ impl<V: Value, R: Value> Rules<Side<V, Version<R>>> for AtItsTime {
     const KIND: &'static str = "event_time_table_join";
     type State = Versions<V, R>;
     type Output = (V, Option<R>);
+    const SHOW: Show<Self::Output> = json;
     type First = (u64, Option<R>);
     type Second = (u64, V);
 

@@ -154,8 +154,8 @@ impl Graph<'_> {
             for part in parts.named.iter().filter(|part| !parts.delaying.contains(&part.name)) {
                 if part.upstream.iter().any(|name| prompt.contains(&**name)) {
                     prompt.insert(&part.name);
-// A shuffle is a sink and a source.
-prompt.extend(part.name.strip_suffix(".out").filter(|_| is_divided));
+                    // A shuffle is a sink and a source.
+                    prompt.extend(part.name.strip_suffix(".out").filter(|_| is_divided));
                 }
             }
             if has_slide || !upstream.iter().any(|name| prompt.contains(&**name)) {

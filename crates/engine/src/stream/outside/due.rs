@@ -16,6 +16,7 @@ use crate::stream::Graph;
 
 /// A part of a dead letter.
 type Json = Option<Vec<u8>>;
+pub(in crate::stream) type Show<T> = fn(&T) -> Json;
 
 pub(in crate::stream) fn json(value: &impl Serialize) -> Json {
     serde_json::to_vec(value).ok()

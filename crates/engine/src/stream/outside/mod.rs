@@ -16,7 +16,6 @@ mod look_up;
 mod replies;
 
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
-use std::time::Instant;
 
 use bytes::Bytes;
 use millpond_connector::error::{Error, ErrorKind, Result};
@@ -27,7 +26,7 @@ use crate::answers::{Answers, Kind, Section};
 use crate::calls::Signals;
 use crate::rdd::{Probe, Skipped};
 
-pub(super) use due::{Due, DueCalls, json, letter};
+pub(super) use due::{Due, DueCalls, Show, json, letter};
 pub(crate) use effects::OpenCalls;
 pub use feed::{Feed, Lagged, Subscription};
 pub(crate) use replies::Fetch;
@@ -186,14 +185,6 @@ pub(crate) trait AfterCommit: Send + Sync {
 
     /// Notes that this process commits nothing more.
     fn end(&self, _failure: Option<&Error>) {}
-
-    /// Returns when [`expire`](Self::expire) may have something to do.
-    fn deadline(&self) -> Option<Instant> {
-        None
-    }
-
-    /// Ends the waits whose time is over.
-    fn expire(&self, _now: Instant) {}
 
     /// Returns how far its calls are, if it sends any.
     fn open_calls(&self) -> Option<OpenCalls> {

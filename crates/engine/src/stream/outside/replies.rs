@@ -3,6 +3,7 @@
 use std::collections::HashMap;
 use std::fmt;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, mpsc};
+use std::thread::{self, Thread};
 use std::time::{Duration, Instant};
 
 use millpond_connector::error::{Error, ErrorKind, Result};
@@ -11,6 +12,9 @@ use smallvec::SmallVec;
 
 use super::AfterCommit;
 use crate::pending::{Pending, Promise};
+
+/// Minimum time between two searches for late waits.
+const TIMER_STEP: Duration = Duration::from_millis(5);
 
 /// Where [`answer`](crate::DStream::answer) delivers. Each `Asker` has one.
 pub struct Replies<A>(pub(super) Arc<Mutex<Desk<A>>>);
@@ -22,8 +26,8 @@ pub(super) struct Desk<A> {
     pub(super) is_connected: bool,
     pub(super) uncommitted: Vec<(BatchTime, Vec<Answered<A>>)>,
     waiting: HashMap<String, SmallVec<[Waiter<A>; 1]>>,
-    /// No waiter has an earlier one.
-    deadline: Option<Instant>,
+    /// The thread that ends late waits, and when it looks next. The driver could be waiting for its log then.
+    timer: Option<(Thread, Instant)>,
     /// Why the context has stopped.
     end: Option<String>,
     /// In a cluster: waits until a pushed request is processed, and reads its answer.
@@ -53,8 +57,25 @@ impl<A: Send + 'static> Replies<A> {
                 "nothing answers these requests: end a stream with answer(), and start its context",
             )));
         }
+        match (&mut desk.timer, deadline) {
+            (Some((timer, at)), Some(deadline)) if deadline < *at => {
+                *at = deadline;
+                timer.unpark();
+            }
+            (None, Some(deadline)) => {
+                let replies = self.clone();
+                match thread::Builder::new().name("millpond-wait".into()).spawn(move || replies.end_late_waits()) {
+                    Ok(timer) => desk.timer = Some((timer.thread().clone(), deadline)),
+                    Err(error) => {
+                        return Pending::ready(Err(
+                            Error::new(ErrorKind::Retry, "cannot start a thread").with_source(error)
+                        ));
+                    }
+                }
+            }
+            _ => {}
+        }
         let (promise, pending) = Pending::new();
-        desk.deadline = desk.deadline.into_iter().chain(deadline).min();
         desk.waiting.entry(id.into()).or_default().push(Waiter { promise, deadline });
         pending
     }
@@ -72,6 +93,25 @@ impl<A: Send + 'static> Replies<A> {
                 .ok_or_else(|| no_answer(&id))
         });
         Some((answer, pushed))
+    }
+
+    /// Returns when no waiter has a deadline.
+    fn end_late_waits(&self) {
+        loop {
+            let (mut desk, now, mut late) = (self.lock(), Instant::now(), Vec::new());
+            desk.waiting.retain(|_, waiters| {
+                for waiter in std::mem::take(waiters) {
+                    if waiter.deadline.is_some_and(|at| at <= now) { late.push(waiter) } else { waiters.push(waiter) }
+                }
+                !waiters.is_empty()
+            });
+            let next = desk.waiting.values().flatten().filter_map(|waiter| waiter.deadline).min();
+            desk.timer = next.map(|next| (thread::current(), next));
+            drop(desk);
+            late.iter().for_each(|waiter| waiter.promise.set(Err(too_late())));
+            let Some(next) = next else { return };
+            thread::park_timeout(next.saturating_duration_since(Instant::now()).max(TIMER_STEP));
+        }
     }
 
     pub(super) fn lock(&self) -> MutexGuard<'_, Desk<A>> {
@@ -101,32 +141,11 @@ impl<A: Clone + Send + 'static> AfterCommit for Replies<A> {
         let why = format!("the context has stopped. After its next start, ask again with the same id{why}");
         self.lock().end = Some(why.clone());
         let waiting = std::mem::take(&mut self.lock().waiting);
+        self.lock().timer.iter().for_each(|(timer, _)| timer.unpark());
         waiting
             .values()
             .flatten()
             .for_each(|waiter| waiter.promise.set(Err(Error::new(ErrorKind::Stopped, why.clone()))));
-    }
-
-    fn deadline(&self) -> Option<Instant> {
-        self.lock().deadline
-    }
-
-    fn expire(&self, now: Instant) {
-        let (mut desk, mut late) = (self.lock(), Vec::new());
-        let is_over = |deadline: Option<Instant>| deadline.is_some_and(|deadline| deadline <= now);
-        if !is_over(desk.deadline) {
-            return;
-        }
-        desk.waiting.retain(|_, waiters| {
-            for waiter in std::mem::take(waiters) {
-                if is_over(waiter.deadline) { late.push(waiter) } else { waiters.push(waiter) }
-            }
-            !waiters.is_empty()
-        });
-        desk.deadline = desk.waiting.values().flatten().filter_map(|waiter| waiter.deadline).min();
-        drop(desk);
-
-        late.iter().for_each(|waiter| waiter.promise.set(Err(too_late())));
     }
 }
 
@@ -136,7 +155,7 @@ impl<A> Default for Replies<A> {
             is_connected: false,
             uncommitted: Vec::new(),
             waiting: HashMap::new(),
-            deadline: None,
+            timer: None,
             end: None,
             remote: None,
         };

@@ -100,6 +100,11 @@ impl Access {
 }
 
 impl Readable {
+    /// Notes that the service has learned of a commit. The view of a served operator follows that by a moment.
+    pub(crate) fn show_no_older_than(&self, batch: BatchTime) {
+        self.answered.fetch_max(batch.as_ms(), Ordering::Relaxed);
+    }
+
     pub(crate) fn new<K: 'static, V: Value>(
         name: &Arc<str>,
         reads: Arc<dyn ReadState<V>>,

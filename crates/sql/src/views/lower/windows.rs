@@ -130,7 +130,8 @@ impl<'g> Lowering<'_, 'g> {
         let rows = windows
             .group(&stage.name)
             .hidden()
-            .flat_map(|((_, window), rows)| rows.into_iter().map(move |row| with_bounds(window, &row)));
+            .flat_map(|((_, window), rows)| rows.into_iter().map(move |row| with_bounds(window, &row)))
+            .screened(&stage.name, |row| row);
         Ok(self.timed(rows, [&window.bounds, &row[..]].concat(), stage.facts))
     }
 
@@ -147,6 +148,6 @@ impl<'g> Lowering<'_, 'g> {
                     operator.apply(&key, rows.into_iter().map(|row| (row, 1)).collect(), &mut BTreeMap::new());
                 or_fail(changes).into_iter().flat_map(|(row, copies)| std::iter::repeat_n(row, copies as usize))
             });
-        Ok(self.timed(rows, columns, stage.facts))
+        Ok(self.timed(rows.screened(&stage.name, |row| row), columns, stage.facts))
     }
 }
