@@ -9,7 +9,7 @@ from clusters import Site
 from confluent_kafka import Producer
 from conftest import put, until
 from test_changes import psql
-from test_connectors import produce
+from test_connectors import create, produce
 from test_lake import read
 
 KEYS = "abcdefgh"
@@ -45,6 +45,25 @@ def test_a_channel_keeps_its_name_and_its_ids(site):
     site.write(app.source("in", mp.Channel(id_retention=3600)))
     with pytest.raises(mp.ConfigurationError, match="a cluster has continued"):
         app.start()
+
+
+def test_a_deployed_model_continues_in_all_tasks_and_can_be_replaced_at_once(site):
+    create(site.brokers, topic := site.name + "-models", partitions=1, settings={"retention.ms": "-1"})
+    for (_, app), new, wanted in zip(site.growing(1, 2, 3), [b"1", None, b"2"], "112", strict=True):
+        deploy = mp.Deploy("model", b"0", bytes.decode, through=mp.KafkaTopic(site.brokers, topic))
+        site.write(app.source("in", site.source()).map(lambda one, _: one.model, model=deploy))
+
+        def scores():
+            before = len(site.read())
+            for partition in range(3):
+                produce(site.brokers, site.input, "a", partition=partition)
+            return set(site.results(running, before + 3)[before:])
+
+        with app.start() as running:
+            if new:
+                deploy.replace(new)
+                until("the new model", lambda wanted=wanted: scores() == {wanted})
+            assert scores() == {wanted}
 
 
 def test_files_and_a_co_partitioned_topic_are_divided_anew(site, tmp_path):

@@ -188,6 +188,17 @@ impl<'g, S: Value + Sync> GlobalState<'g, S> {
         self
     }
 
+    /// Declares that all tasks compute the same value, from a source for every task that nothing else reads. A rescale then gives each
+    /// task the value and the position of the first, and copies the files with this prefix. It is public for deployed models.
+    #[doc(hidden)]
+    pub fn replicated(self, source: &str, file_prefix: &str) -> Self {
+        self.stream.graph.with_parts(|parts| {
+            parts.replicated.extend([self.stream.label.clone(), source.into()]);
+            parts.shared_files.push(file_prefix.into());
+        });
+        self
+    }
+
     /// Declares that what readers compute from the value can differ between machines (ML8). If a replay gives a sink downstream
     /// other output than it has committed, the context then shows a doubt instead of stopping.
     ///

@@ -45,6 +45,10 @@ pub(crate) struct GraphParts {
     pub(crate) homes: BTreeMap<String, super::Home>,
     /// The windows whose records may be in any task.
     pub(crate) homeless: Vec<String>,
+    /// The states that are the same in all tasks, and their sources.
+    pub(crate) replicated: Vec<Arc<str>>,
+    /// How the names of their files in the store of checkpoints begin.
+    pub(crate) shared_files: Vec<String>,
     /// The sources of pushes that go through a topic.
     pub(crate) relayed: Vec<usize>,
     /// The largest number of shuffles on the way of a record.

@@ -273,14 +273,14 @@ fn add_state<'g>(
     files: Option<SharedFiles>,
     topic: Option<Arc<dyn Relay>>,
 ) -> Result<(Route, GlobalState<'g, Deployment>)> {
-    let (name, label) = (name.clone(), name.clone());
+    let (name, label, of_topic) = (name.clone(), name.clone(), format!("{name}.topic"));
     let (route, updates) = match (files.clone(), topic) {
         (None, _) => {
             let (pusher, source) = channel();
             (Route::Log(pusher), graph.source(&format!("{name}.files"), source))
         }
         (Some(files), Some(topic)) => {
-            let records = graph.source_for_every_task(&format!("{name}.topic"), topic.source());
+            let records = graph.source_for_every_task(&of_topic, topic.source());
             let updates = records.filter_map(move |record| {
                 let skip = |_: &serde_json::Error| {
                     let detail = format!("the record at offset {} of its topic announces no model", record.offset);
@@ -326,6 +326,7 @@ fn add_state<'g>(
             }
             Ok(changed)
         });
+    let state = if let Route::Cluster(files, _) = &route { state.replicated(&of_topic, &files.prefix) } else { state };
     Ok((route, state.updated()))
 }
 

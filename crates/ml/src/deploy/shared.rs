@@ -33,7 +33,7 @@ impl Stored {
 pub(super) struct SharedFiles {
     store: Arc<dyn FileStore>,
     model: String,
-    prefix: String,
+    pub(super) prefix: String,
     /// The highest number that a task of this process has applied. Its file may have been deleted.
     applied: Arc<AtomicU64>,
 }

@@ -303,6 +303,8 @@ impl Builder<InCluster> {
                 Port::ADVICE
             )));
         }
+        // The program can add a file before any task has begun, and numbers it after those that exist.
+        tasks.resources.predecessor.iter().try_for_each(|old| old.copy_shared_files(&storage, &parts))?;
         (tasks.fingerprint, tasks.hops) = (parts.fingerprint, parts.hops);
         (tasks.readable, tasks.homes, tasks.after_commit) = (parts.readable, parts.homes, parts.after_commit);
         Ok(ClusterContext { tasks: Arc::new(tasks) })

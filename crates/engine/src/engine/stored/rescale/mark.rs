@@ -24,6 +24,10 @@ pub(crate) fn has_run_alone(storage: &TaskStorage) -> Result<bool> {
     Ok(Checkpoints::new(&storage.checkpoints).read(&path_of(&storage.task.application))?.as_deref() == Some(ALONE))
 }
 
+pub(super) fn exists(storage: &TaskStorage) -> Result<bool> {
+    Ok(Checkpoints::new(&storage.checkpoints).read(&path_of(&storage.task.application))?.is_some())
+}
+
 /// Notes that the application of a task continues `predecessor`.
 pub(super) fn write(storage: &TaskStorage, predecessor: &str) -> Result<()> {
     storage.checkpoints.write_once(&path_of(&storage.task.application), predecessor.as_bytes()).map(drop)

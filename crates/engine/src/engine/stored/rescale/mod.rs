@@ -73,6 +73,22 @@ impl Predecessor {
         )))
     }
 
+    /// Brings the files of operators into the new store, unless the application has begun. The old store may be gone by then.
+    pub(crate) fn copy_shared_files(&self, storage: &TaskStorage, parts: &GraphParts) -> Result<()> {
+        if parts.shared_files.is_empty() || mark::exists(storage)? {
+            return Ok(());
+        }
+        let is_shared = |name: &str| parts.shared_files.iter().any(|prefix| name.starts_with(prefix));
+        let (old, copied) =
+            (Checkpoints::new(&self.storage.checkpoints), Checkpoints::new(&storage.checkpoints).list(is_shared)?);
+        for name in old.list(is_shared)?.into_keys().filter(|name| !copied.contains_key(name)) {
+            if let Some(file) = old.read(name.as_ref())? {
+                storage.checkpoints.write_once(name.as_ref(), &file)?;
+            }
+        }
+        Ok(())
+    }
+
     /// Connects when it is used, and disconnects when it is dropped.
     fn storage_of(&self, number: u32) -> TaskStorage {
         self.storage.of_task(&self.application, number)
@@ -98,6 +114,7 @@ impl Predecessor {
                 let check = |(number, old)| assemble::check_in_flight(&self.storage_of(number), old, parts);
                 (0..).zip(&old).try_for_each(check)?;
             }
+            self.copy_shared_files(storage, parts)?;
             mark::write(storage, &self.application)?;
             for (number, old) in (0..).zip(&mut old).filter(|(_, old)| !old.is_sealed) {
                 *old = seal::seal(&self.storage_of(number), old, &task.application)?;

@@ -45,6 +45,8 @@ pub(super) enum Heirs {
     /// All of an old task to one new task.
     Whole,
     First,
+    /// That of the first task to every task.
+    Every,
     /// No task inherits it.
     None,
 }
@@ -61,6 +63,7 @@ pub(super) fn heirs_of(stored: &str, parts: &GraphParts) -> Heirs {
         Some(Home::FirstTask) => Heirs::First,
         Some(Home::ByRecordKey) => Heirs::ByRecordKey,
         None if parts.homeless.iter().any(|name| name == base_of(stored)) => Heirs::Whole,
+        None if is_replicated(base_of(stored), parts) => Heirs::Every,
         None => Heirs::None,
     }
 }
@@ -86,9 +89,14 @@ impl Heirs {
             }
             Heirs::Whole => (number..before).step_by(count as usize).collect(),
             Heirs::First if number == 0 => vec![0],
+            Heirs::Every => vec![0],
             Heirs::First | Heirs::None => Vec::new(),
         }
     }
+}
+
+fn is_replicated(name: &str, parts: &GraphParts) -> bool {
+    parts.replicated.iter().any(|known| **known == *name)
 }
 
 fn is_shuffle(name: &str, parts: &GraphParts) -> bool {
@@ -125,7 +133,7 @@ pub(super) fn check(old: &[OldTask], settings: &Settings, parts: &GraphParts) ->
             if heirs_of(&operator.name, parts) == Heirs::None && !is_needless && !is_removed(name) {
                 return Err(Error::configuration(format!(
                     "the state of `{name}` cannot be divided among other tasks. That needs an operator by key after shuffle() or co_partitioned(), or any \
-                     after gather(), with its old name. To begin it anew, call .removed(\"{name}\") {ON_THE_BUILDER}"
+                     after gather(), with its old name. Rename it only in a later deployment. To begin it anew, call .removed(\"{name}\") {ON_THE_BUILDER}"
                 )));
             }
         }
@@ -152,6 +160,7 @@ pub(super) fn positions(old: &[OldTask], parts: &GraphParts) -> Result<Vec<Sourc
     let mut sources = Vec::new();
     for source in parts.sources.iter().filter(|source| !is_shuffle(source.name(), parts)) {
         let name = source.name().to_string();
+        let old = if is_replicated(&name, parts) { &old[..1] } else { old };
         let former = Vec::from_iter(
             old.iter().filter_map(|old| Some((old.task.clone(), &old.manifest.positions_of(&name)?[..]))),
         );
