@@ -71,11 +71,11 @@ def test_a_version_with_more_operators_continues_one_that_was_killed(site, start
 
 
 def test_records_in_a_shuffle_are_finished_by_the_version_that_has_sent_them(site):
-    def version(steps, **options):
+    def version(steps, sink="out", **options):
         app = site.app(2, **options)
         euros = app.source("in", site.source()).map(lambda key: (key, 1))
         site.write(euros, "read")
-        site.write(steps(euros))
+        site.write(steps(euros), sink)
         return app
 
     def old(euros):
@@ -92,8 +92,8 @@ def test_records_in_a_shuffle_are_finished_by_the_version_that_has_sent_them(sit
     produce(site.brokers, site.input, KEYS, partition=1)
     with version(old, only=range(1, 2)).start() as running:
         site.results(running, 8, "read")
-    for new in moved, revised:
-        with pytest.raises(mp.ConfigurationError, match="changed_steps"), version(new).start() as running:
+    for new, sink in (moved, "out"), (revised, "out"), (lambda euros: old(euros).map_values(abs).revision(2), "renamed"):
+        with pytest.raises(mp.ConfigurationError, match="changed_steps"), version(new, sink).start() as running:
             site.results(running, 8)
     produce(site.brokers, site.input, KEYS)
     with version(old, draining=True).start() as running:

@@ -67,11 +67,16 @@ impl Routes {
         Ok(Routes { shuffles: parts.0.keys().filter(is_shuffle).cloned().collect(), ..Routes::default() })
     }
 
-    /// Returns the shuffles of a program that have other steps before them, or on the way to a part that both programs have.
+    /// Returns the shuffles of a program that have other steps before them, or on the way to a part that both programs have. A part that
+    /// is gone may be any new one under another name.
     pub(crate) fn with_other_steps<'a>(&self, parts: &'a GraphParts) -> impl Iterator<Item = &'a Inbox> {
         parts.inboxes.iter().map(|inbox| &**inbox).filter(|inbox| {
             let both = self.steps.get(self.first_name(&inbox.shuffle)).zip(parts.steps.around.get(&inbox.shuffle));
-            both.is_some_and(|(were, are)| were.iter().any(|(part, was)| are.get(part).is_some_and(|is| is != was)))
+            both.is_some_and(|(were, are)| {
+                let added = Vec::from_iter(are.iter().filter(|(part, _)| !were.contains_key(*part)).map(|(_, is)| is));
+                were.iter()
+                    .any(|(part, was)| are.get(part).map_or(!added.is_empty() && !added.contains(&was), |is| is != was))
+            })
         })
     }
 
