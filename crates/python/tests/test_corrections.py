@@ -62,6 +62,26 @@ def test_json_and_text_can_be_corrected_too(folder, record_type, broken, mended,
     assert folder.put(mended).copy(record_type, len(records), format=None) == records
 
 
+@pytest.mark.parametrize("is_in_place", [False, True])
+@pytest.mark.parametrize("edition", [None, 2])
+def test_rewritten_file(tmp_path, edition, is_in_place):
+    folder = Folder(tmp_path, edition).put("id,cents\n1,5\n")
+    folder.copy(Sale, 1)
+    with folder.file.open("a") as file:
+        file.write("2,x\n3,7\n")
+    stops(folder, "a.csv, line 3")
+    save = folder.file.write_text if is_in_place else folder.put
+    save(MENDED.replace("\n", "\r\n"))
+    if edition is None:
+        folder.copy(Sale, 4)
+        assert ("rewritten_file", "in") in folder.doubts
+        return
+    for _ in range(2):
+        stops(folder, "rewritten_file")
+    save(MENDED)
+    assert values(folder.copy(Sale, 3)) == SALES
+
+
 def test_each_start_stops_until_the_file_is_gone_and_its_neighbors_arrive_once(folder):
     folder.put(BROKEN).put("id,cents\n4,8\n", "b.csv")
     for _ in range(2):

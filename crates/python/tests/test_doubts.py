@@ -138,6 +138,36 @@ def test_vanished_key_class(pond):
     restarted("vanished_key_class", "kept:Till", *both, build)
 
 
+def test_a_key_with_a_renamed_member_is_doubted(pond):
+    def build(app):
+        collect(source(app).running_count("kept").count())
+
+    key = None, enum.Enum("Country", {"DE": "de"}).DE
+    both = [pond(build, edition=edition).feed("in", [key]).tick().stop_gracefully() for edition in (1, 2)]
+    mp.register(enum.Enum("Country", {"GERMANY": "de", "DE": "de"}))
+    restarted("vanished_key_class", "kept:Country", *both, build)
+
+
+@pytest.mark.parametrize(("old", "new"), [(1, "1"), (("a", 1), ("a", 1.0)), ("0:00:01", timedelta(seconds=1))])
+def test_changed_key_type(pond, old, new):
+    def build(app):
+        collect(app.dead_letters(), "letters")
+        collect(source(app).running_count("kept"))
+
+    shown, stopped = (pond(build, edition=edition).feed("in", [old]).tick().stop_gracefully() for edition in (1, 2))
+    assert counted(shown.feed("in", [new]).tick()) == [("changed_key_type", "kept", 1, False)]
+    with refusal("changed_key_type", "kept"):
+        stopped.feed("in", [new]).tick()
+    stopped.build = lambda app: (app.allow("changed_key_type", "kept"), build(app))
+    assert stopped.tick().state("kept").get(new) == 1
+
+
+@pytest.mark.parametrize(("old", "new"), [([1], 2**70), ([1], None), ([("a", None)], ("a", 1)), ([1, "a"], 2.5)])
+def test_optional_and_mixed_keys_have_no_changed_type(pond, old, new):
+    test = pond(lambda app: collect(source(app).running_count("kept")), edition=2).feed("in", old).tick().stop_gracefully()
+    assert counted(test.feed("in", [new]).tick()) == []
+
+
 def test_undecoded_state(pond):
     def build(app):
         return source(app).reduce_state("kept", max)

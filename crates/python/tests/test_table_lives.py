@@ -280,6 +280,10 @@ def test_replaced_results(chain):
     doubted_at_the_start("replaced_results", "after", lambda app: collect(chain(app)))
 
 
+def test_overlapping_windows():
+    doubted_at_the_start("overlapping_windows", "all", lambda app: collect(source(app).window("w", 3, 1).running_count("all")))
+
+
 def test_unordered_changes():
     doubted_at_the_start(
         "unordered_changes", "b", lambda app: prices(app).differences().map(lambda pair: pair[::-1]).to_table("b")

@@ -12,6 +12,7 @@ use millpond_connector::doubt::{Doubt, Doubts};
 use millpond_connector::{Datum, codec};
 
 use crate::error::{Error, ErrorKind, Result};
+use crate::key_forms::form_of;
 use crate::rows::SHARD_BYTES;
 use crate::schema::{Describe, TRACER, split_declared};
 use crate::shared::OperatorShared;
@@ -39,6 +40,8 @@ pub(crate) struct KeyNotes {
     found_by: Option<Describe>,
     /// It may have classes whose last key is gone.
     classes: Option<Mutex<BTreeSet<String>>>,
+    /// The types of the stored keys, if those that were read agree, until this program has made such a key.
+    awaited_form: Mutex<Option<String>>,
 }
 
 /// A class is a record with a colon in its name, after its module.
@@ -68,14 +71,18 @@ impl OperatorShared {
             self.found_by(stored.keys).zip(stored.key_shape.as_ref()).is_some_and(|(note, text)| text.contains(&note));
         let mut seen = 0;
         self.shared.database.scan(&self.name, &[], None, |full, _| {
-  let key = full.get(SHARD_BYTES..).unwrap_or_default();
-  if keys.finds(key) { seen += 1; return Ok(!is_noted || seen < SAMPLED_KEYS); }
+            let key = full.get(SHARD_BYTES..).unwrap_or_default();
+            if keys.finds(key) {
+                seen += 1;
+                return Ok(!is_noted || seen < SAMPLED_KEYS);
+            }
             let message = format!(
                 "{}: the type of the keys has changed, so this state would not be found again. Keys cannot be migrated: go back, \
                  or give the operator another name. A new field can be left out of such keys with `skip_serializing_if`",
                 self.name_with(key)
             );
-  Err(Error::new(ErrorKind::Mismatch, message)) })
+            Err(Error::new(ErrorKind::Mismatch, message))
+        })
     }
 
     /// Returns the note that this program finds all keys, if there are enough to make it worth its hash.
@@ -97,6 +104,16 @@ impl OperatorShared {
             })?;
             check(&classes).map_err(|error| Error::new(ErrorKind::Mismatch, error.to_string()))?;
         }
+        let (mut seen, mut forms, mut members) = (0, BTreeSet::new(), BTreeSet::new());
+        if stored.is_some() {
+            self.shared.database.scan(&self.name, &[], None, |full, _| {
+                forms.extend(form_of(full.get(SHARD_BYTES..).unwrap_or_default(), &mut members));
+                seen += 1;
+                Ok::<_, Error>(seen < SAMPLED_KEYS)
+            })?;
+        }
+        check(&members).map_err(|error| Error::new(ErrorKind::Mismatch, error.to_string()))?;
+        self.notes.awaited_form = Mutex::new(forms.pop_first().filter(|_| forms.is_empty()));
         self.notes.classes = Some(Mutex::new(classes));
         Ok(())
     }
@@ -113,11 +130,28 @@ impl OperatorShared {
         Ok(())
     }
 
-    /// Notes the classes of new keys.
-    pub(crate) fn watch_classes<'k>(&self, keys: impl Iterator<Item = &'k [u8]>) {
-        let (Some(known), mut new) = (&self.notes.classes, BTreeSet::new()) else { return };
-        keys.for_each(|key| add_classes(key, &mut new));
+    /// Notes the classes of new keys, and doubts the first ones of this start if they have other types than the stored keys.
+    pub(crate) fn watch_keys<'k>(
+        &self,
+        keys: impl Iterator<Item = &'k [u8]> + Clone,
+    ) -> millpond_connector::Result<()> {
+        let (Some(known), mut new) = (&self.notes.classes, BTreeSet::new()) else { return Ok(()) };
+        keys.clone().for_each(|key| add_classes(key, &mut new));
         lock(known).extend(new);
+
+        let mut awaited = lock(&self.notes.awaited_form);
+        let mut forms = keys.filter_map(|key| form_of(key, &mut BTreeSet::new()));
+        let Some((old, new)) = awaited.as_ref().and_then(|old| Some((old, forms.next()?))) else { return Ok(()) };
+        if new != *old && forms.all(|form| form != *old) {
+            let detail = format!("its stored keys have the types `{old}`, but the new ones have `{new}`");
+            Doubts::here().at(self.name.split('/').next().unwrap_or_default()).raise(
+                Doubt::CHANGED_KEY_TYPE,
+                1,
+                detail,
+            )?;
+        }
+        *awaited = None;
+        Ok(())
     }
 
     /// Returns the record for a checkpoint.

@@ -82,6 +82,7 @@ mod import;
 mod index;
 mod key;
 mod key_checks;
+mod key_forms;
 mod limits;
 mod live;
 mod memory;

@@ -10,6 +10,8 @@ use super::{AnyOperator, DStream, Graph, GraphParts, INHERITED, PartInfo};
 pub(super) struct Replacements {
     /// The streams in which a record replaces the last one of its key, as [`GraphParts::readers_of`] takes them.
     streams: Vec<Arc<str>>,
+    /// The windows whose slides repeat records.
+    pub(super) overlapping: Vec<Arc<str>>,
     accumulating: Vec<String>,
     /// The tables whose input may have got new keys.
     pub(super) rekeyed: Vec<String>,
@@ -36,16 +38,18 @@ impl GraphParts {
         readers
     }
 
-    fn readers_of_replacements(&self) -> impl Iterator<Item = (&Arc<str>, &PartInfo)> {
-        self.replacements
-            .streams
-            .iter()
-            .flat_map(|stream| self.readers_of(stream).into_iter().map(move |part| (stream, part)))
+    fn readers_of_each<'p>(&'p self, streams: &'p [Arc<str>]) -> impl Iterator<Item = (&'p Arc<str>, &'p PartInfo)> {
+        streams.iter().flat_map(|stream| self.readers_of(stream).into_iter().map(move |part| (stream, part)))
     }
 
     pub(super) fn doubt_replacements(&self) {
-        for (stream, PartInfo { name, .. }) in self.readers_of_replacements() {
-            if self.replacements.accumulating.iter().any(|known| **known == **name) {
+        let accumulates = |name: &str| self.replacements.accumulating.iter().any(|known| known == name);
+        for (window, PartInfo { name, .. }) in self.readers_of_each(&self.replacements.overlapping) {
+            let detail = format!("`{name}` counts a record once for each slide in which `{window}` has it");
+            Doubts::here().at(name.clone()).note(Doubt::OVERLAPPING_WINDOWS, accumulates(name).into(), detail);
+        }
+        for (stream, PartInfo { name, .. }) in self.readers_of_each(&self.replacements.streams) {
+            if accumulates(name) {
                 let detail = format!("`{name}` counts each result of `{stream}`, although it replaces an earlier one");
                 Doubts::here().at(name.clone()).note(Doubt::REPLACED_RESULTS, 1, detail);
             }
@@ -74,7 +78,9 @@ impl Graph<'_> {
     /// Returns the parts whose records replace each other. It is public for the test kit.
     #[doc(hidden)]
     pub fn readers_of_replacements(&self) -> Vec<String> {
-        self.with_parts(|parts| parts.readers_of_replacements().map(|(_, part)| part.name.to_string()).collect())
+        self.with_parts(|parts| {
+            parts.readers_of_each(&parts.replacements.streams).map(|(_, part)| part.name.to_string()).collect()
+        })
     }
 }
 

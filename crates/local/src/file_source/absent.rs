@@ -1,6 +1,7 @@
 //! Judges entries whose file is gone, and forgets them.
 
-use std::collections::HashMap;
+use std::collections::{BTreeSet, HashMap};
+use std::path::PathBuf;
 use std::time::Duration;
 
 use xxhash_rust::xxh3::xxh3_64_with_seed;
@@ -11,6 +12,7 @@ use super::place::Place;
 use super::recognize::Undecided;
 use super::report::{Report, lost};
 use super::settings::Settings;
+use millpond_connector::doubt::Doubt;
 use millpond_connector::error::Result;
 use millpond_connector::files::StoredFile;
 use millpond_connector::source::DataLoss;
@@ -60,6 +62,26 @@ fn key(place: &Place, file: &StoredFile) -> u64 {
 fn absent_for(entry: &Entry, now_ms: u64) -> Duration {
     let since_ms = entry.absence.map_or(now_ms, |absence| absence.since_ms.max(entry.live.changed_ms));
     Duration::from_millis(now_ms.saturating_sub(since_ms))
+}
+
+/// Doubts the files of `withdrawn` plans that no longer begin with what earlier batches have read.
+pub(super) fn doubt_rewritten(
+    entries: &[Entry],
+    withdrawn: &BTreeSet<PathBuf>,
+    place: &Place,
+    report: &Report,
+) -> Result<()> {
+    let is_rewritten = |entry: &&Entry| {
+        let has_changed = entry.absence.is_some_and(|absence| !absence.is_judged && absence.cause != Cause::Gone);
+        has_changed && entry.is_begun() && withdrawn.contains(&entry.file.path)
+    };
+    entries.iter().filter(is_rewritten).try_for_each(|entry| {
+        let detail = format!(
+            "{:?} has changed in its committed lines, which count twice if it still has them",
+            place.full(&entry.file.path)
+        );
+        report.doubts.raise(Doubt::REWRITTEN_FILE, 1, detail)
+    })
 }
 
 /// Reports what is lost with a file. A listing can miss a file that is being moved, so one that is gone gets some time.

@@ -3,6 +3,7 @@
 import typing
 from collections import Counter, OrderedDict
 from collections.abc import Callable
+from enum import Enum
 from typing import Any
 
 from millpond import _codec, _doubts, _millpond, _types
@@ -33,7 +34,12 @@ def changed_key_class(operator: str, stored: set[str]) -> str | None:
     """Returns why a start is refused if one of the classes in the stored keys has changed."""
     for names in sorted(stored):
         name = names.partition("\0")[0]
-        if (cls := _codec.find_class(name)) is None:
+        cls = _codec.find_class(name)
+        if "\0\0" in names:
+            if _has_lost_member(cls, names.partition("\0\0")[2]):
+                detail = f"operator `{operator}` has keys with a member of {name} that is gone or has another name"
+                _doubts.raise_("vanished_key_class", detail, name.partition(":")[2])
+        elif cls is None:
             # The program may still import it.
             detail = f"operator `{operator}` has keys of the class {name}, which this program does not know"
             _doubts.raise_("vanished_key_class", detail, name.partition(":")[2])
@@ -44,6 +50,13 @@ def changed_key_class(operator: str, stored: set[str]) -> str | None:
                 "Keep the old class for keys, or call accept_changed_program() to start the new keys without a state"
             )
     return None
+
+
+def _has_lost_member(cls: Any, name: str) -> bool:
+    """An alias does not help, because keys have the first name of a member. `_missing_` can make members that are not listed."""
+    if cls is None or not issubclass(cls, Enum) or _codec.registered_decoder(cls) is not None:
+        return False
+    return name not in cls._member_names_ and next(base for base in cls.__mro__ if "_missing_" in vars(base)) is Enum
 
 
 def restoring(function: Callable[..., Any], position: int, *annotations: Any) -> Callable[..., Any]:

@@ -62,7 +62,8 @@ impl GraphParts {
 impl Graph<'_> {
     /// Lets a language binding refuse state whose keys have classes that have changed. Applies to the operators so far whose keys
     /// are [`Datum`]s. Whenever such state is opened, `check` gets the operator's name and the classes in its keys, if there are any.
-    /// A class is a [record](Datum::records) with a colon in its name.
+    /// A class is a [record](Datum::records) with a colon in its name. If it has only a text, such as the member of an enum, a further call has some of
+    /// these texts, each after its class and two zeros.
     ///
     /// ```
     /// # fn f(graph: &millpond::Graph<'_>) {
@@ -74,7 +75,7 @@ impl Graph<'_> {
     /// ```
     pub fn check_key_classes(&self, check: CheckClasses) {
         self.with_parts(|parts| {
-            for keys in parts.key_types.iter().filter(|keys| keys.is::<Datum>()) {
+            for keys in parts.key_types.iter().filter(|keys| keys.is::<Datum>() || keys.is::<(Datum, Datum)>()) {
                 keys.check_classes.get_or_init(|| check);
             }
         });

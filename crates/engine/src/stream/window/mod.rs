@@ -80,7 +80,11 @@ impl<'g, T: Send + 'static> DStream<'g, T> {
         }
         let scope = self.scope.clone();
         let spread = self.divisible(false).apply("window", |rdd, _, run| Ok(rdd.spread(run.env.partitions)));
-        run::stream(spread, place, records::AsTheyAre).in_scope(scope)
+        let window = run::stream(spread, place, records::AsTheyAre).in_scope(scope);
+        if length > slide {
+            window.graph.with_parts(|parts| parts.replacements.overlapping.extend(window.upstream.iter().cloned()));
+        }
+        window
     }
 }
 

@@ -18,6 +18,9 @@ doubts! {
     FILE_INCIDENT "file_incident": Shown,
         "An input file is truncated, overwritten or deleted, so lines may be lost or doubled.",
         both: "Rotate files by renaming them.";
+    REWRITTEN_FILE "rewritten_file": Stops,
+        "The correction of a file has also changed lines that were committed, so it is read from its beginning.",
+        both: "Restore these lines byte for byte, or move the file away and put only its other lines into a new one.";
     FILES_BY_NAME "files_by_name": Shown,
         "A cluster of the second release divides files by name, so a renamed file can count twice.",
         both: "Do not rename files, or move the read ones away and give the source a new name.";

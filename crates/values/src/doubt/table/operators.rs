@@ -25,6 +25,9 @@ doubts! {
     REPLACED_RESULTS "replaced_results": RefusesStart,
         "An operator accumulates results that replace each other, as if each were a new fact.",
         both: "Make them a table, and use its `group_by`.";
+    OVERLAPPING_WINDOWS "overlapping_windows": RefusesStart,
+        "An operator or a view accumulates the records of a `window` that is longer than its slide, so each counts several times.",
+        both: "Give it the stream before the window. For a result of each window, use a reduction or a query of batches.";
     UNORDERED_CHANGES "unordered_changes": RefusesStart,
         "The changes of a table feed another one by hand, so a key that changes hands can lose its row.",
         both: "Use `key_by`, `filter` or `map` of the table.";

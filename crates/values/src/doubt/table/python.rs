@@ -29,8 +29,11 @@ doubts! {
         "A class of pydantic or msgspec cannot read the JSON that a sink writes for it.",
         python: "Pass `own_json=True` to the sink.";
     VANISHED_KEY_CLASS "vanished_key_class": RefusesStart,
-        "Stored keys have a class that the program does not know, so records may not find their states.",
-        python: "Keep the name and the module of the class, and import it before the start.";
+        "Stored keys have a class or a member of an `Enum` that the program does not know, so records may not find their states.",
+        python: "Keep the name, the module and the members of the class, and import it before the start.";
+    CHANGED_KEY_TYPE "changed_key_type": Stops,
+        "After a start, the keys of an operator have another type than its stored ones, so they do not find their states.",
+        python: "Convert the keys to their former type, or give the operator a new name.";
     UNDECODED_STATE "undecoded_state": Stops,
         "A migration gets the plain value of an object whose decoding raises an exception.",
         python: "Keep the old members of an `Enum`, and let `decode` take old values.";
