@@ -8,6 +8,7 @@ mod log;
 mod logins;
 mod manifests;
 mod metadata;
+mod models;
 mod object_files;
 mod postgres;
 mod protocols;
@@ -48,6 +49,7 @@ pub const TARGETS: &[Target] = &[
     Target { name: "registry", run: registry::run },
     Target { name: "metadata", run: metadata::run },
     Target { name: "tasks", run: tasks::run },
+    Target { name: "models", run: models::run },
 ];
 
 /// Returns the target with this name.
