@@ -77,7 +77,7 @@ fn parse(
     ast::visit_expressions(&**parsed, visit).break_value().map_or(Ok(()), Err)?;
     let mut written = using::Written::default();
     if Dialect::of(state.config()) > Dialect::Stored {
-        written = using::prepare(parsed);
+        written = using::prepare(parsed, state.aggregate_functions().keys().cloned().collect());
         syntax::prepare(parsed);
         if has_twins {
             syntax::tell_casts_apart(parsed);

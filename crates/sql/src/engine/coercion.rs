@@ -259,7 +259,7 @@ impl Chooser {
             && found.iter().any(|of| matches!(of, DataType::Interval(_)))
             && found.iter().all(DataType::is_temporal)
         {
-            return times::unify(&mut values, why == Use::Compared);
+            return times::unify(&mut values);
         }
         if found.iter().all(|of| *of == found[0]) {
             return;
@@ -277,7 +277,7 @@ impl Chooser {
         } else if found.iter().any(DataType::is_decimal) {
             numbers::unify_decimals(&mut values);
         } else if found.iter().any(|of| matches!(of, Timestamp(..) | Duration(_))) {
-            times::unify(&mut values, why == Use::Compared);
+            times::unify(&mut values);
         } else if (why, self.dialect) == (Use::Chosen, Dialect::Integers)
             && found.contains(&UInt64)
             && found.iter().all(DataType::is_integer)

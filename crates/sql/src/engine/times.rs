@@ -37,7 +37,8 @@ pub(super) fn cast(time: Expr, to: DataType, scope: &Scope<'_>) -> Expr {
     let in_utc = |time, unit| convert(time, Timestamp(unit, Some(UTC.into())));
     let was_local = matches!(Call::of(&time), Some((Call::Convert(_), [inner])) if matches!(scope.type_of(inner), Timestamp(_, None)));
     match (scope.type_of(&time), &to) {
-        (from, _) if from == to => time,
+        // A second `at time zone` makes a point in time again, which its call shows.
+        (from, _) if from == to && !is_on_clocks(&time, scope) => time,
         (Timestamp(unit, None), Timestamp(_, Some(_))) if is_since_epoch(&time, scope) => {
             convert(in_utc(time, unit), to)
         }
@@ -66,7 +67,9 @@ fn is_on_clocks(time: &Expr, scope: &Scope<'_>) -> bool {
     match (time, Call::of(time)) {
         _ if !matches!(scope.type_of(time), Timestamp(_, Some(zone)) if *zone != *UTC) => false,
         (Expr::Column(column), _) => scope.comes_from(column, is_on_clocks),
-        (_, Some((Call::Convert(_), [inner]))) => matches!(scope.type_of(inner), Timestamp(_, Some(_))),
+        (_, Some((Call::Convert(_), [inner]))) => {
+            matches!(scope.type_of(inner), Timestamp(_, Some(_))) && !is_on_clocks(inner, scope)
+        }
         _ => has_part(time, |part| is_on_clocks(part, scope)),
     }
 }
@@ -79,7 +82,7 @@ fn has_part(whole: &Expr, test: impl Fn(&Expr) -> bool) -> bool {
 
 /// Gives one type to times that are compared, or that take each other's place. DataFusion would choose the coarsest unit, and
 /// take a day for longer than any number of hours.
-pub(super) fn unify(values: &mut [(&mut Expr, &Scope<'_>)], are_compared: bool) {
+pub(super) fn unify(values: &mut [(&mut Expr, &Scope<'_>)]) {
     let (mut unit, mut zones) = (Microsecond, Vec::new());
     for (value, scope) in &*values {
         if let Timestamp(own, zone) = scope.type_of(value) {
@@ -93,10 +96,11 @@ pub(super) fn unify(values: &mut [(&mut Expr, &Scope<'_>)], are_compared: bool) 
     // No zone would keep the hours and days of all others.
     let first = zones.iter().flatten().next();
     let on_clocks = values.iter().filter(|(value, scope)| is_on_clocks(value, scope)).count();
-    let is_local = on_clocks > usize::from(are_compared) && zones.iter().flatten().any(|zone| Some(zone) != first);
+    let is_local = on_clocks > 1 && zones.iter().flatten().any(|zone| Some(zone) != first);
     let timestamp = (!zones.is_empty()).then(|| Timestamp(unit, first.filter(|_| !is_local).cloned()));
     for (value, scope) in values {
         match (scope.type_of(value), &timestamp) {
+            (of, Some(to)) if of == *to => {}
             (of, Some(to)) if of.is_string() || matches!(of, Timestamp(..) | Date32 | Date64) => {
                 **value = cast(std::mem::take(*value), to.clone(), scope)
             }

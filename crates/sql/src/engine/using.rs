@@ -16,24 +16,25 @@ use super::calls::Call;
 use super::{scope, syntax};
 
 /// What the selects with such an outer join say, and their plans do not show.
-#[derive(Default)]
+#[derive(Clone, Default)]
 pub(super) struct Written {
     /// Each table of these selects, and the columns that `table.*` leaves out, if the select has that.
     tables: Vec<(String, Option<Vec<String>>)>,
     /// The tables and columns in their `order by`.
     ordered: HashSet<[String; 2]>,
-    /// The names that functions get without a table.
+    aggregates: HashSet<String>,
+    /// The names that aggregates and window functions get without a table.
     bare: HashSet<String>,
     open_calls: usize,
     is_marking: bool,
 }
 
-/// Reads a query, and marks `a.key` in functions, so that `count(key)` and `count(a.key)` stay two.
-pub(super) fn prepare(statement: &mut ast::Statement) -> Written {
-    let mut written = Written::default();
+/// Reads a query, and marks `a.key` in aggregates, so that `count(key)` and `count(a.key)` stay two.
+pub(super) fn prepare(statement: &mut ast::Statement, aggregates: HashSet<String>) -> Written {
+    let mut written = Written { aggregates, ..Written::default() };
     let _ = statement.visit(&mut written);
     if !written.tables.is_empty() {
-        let _ = statement.visit(&mut Written { is_marking: true, bare: written.bare.clone(), ..Written::default() });
+        let _ = statement.visit(&mut Written { is_marking: true, ..written.clone() });
     }
     written
 }
@@ -112,13 +113,13 @@ impl VisitorMut for Written {
     }
 
     fn pre_visit_expr(&mut self, value: &mut ast::Expr) -> ControlFlow<()> {
-        self.open_calls += usize::from(matches!(value, ast::Expr::Function(_)));
+        self.open_calls += usize::from(self.is_aggregate(value));
         ControlFlow::Continue(())
     }
 
     fn post_visit_expr(&mut self, value: &mut ast::Expr) -> ControlFlow<()> {
+        self.open_calls -= usize::from(self.is_aggregate(value));
         match value {
-            ast::Expr::Function(_) => self.open_calls -= 1,
             _ if self.open_calls == 0 => {}
             ast::Expr::Identifier(name) => drop(self.bare.insert(name.value.clone())),
             ast::Expr::CompoundIdentifier(path)
@@ -133,6 +134,10 @@ impl VisitorMut for Written {
 }
 
 impl Written {
+    fn is_aggregate(&self, value: &ast::Expr) -> bool {
+        matches!(value, ast::Expr::Function(call) if call.over.is_some() || self.aggregates.contains(&call.name.to_string().to_lowercase()))
+    }
+
     /// Returns whether a selected key is that of its own table.
     fn is_own(&self, Column { relation, name, .. }: &Column) -> Result<bool> {
         let table = relation.as_ref().map_or("", |table| table.table());

@@ -205,6 +205,7 @@ fn times_keep_their_zones_and_reach_the_year_9999() {
         select extract(hour from t) from (select max(sold) at time zone 'UTC' t from batch union all select max(sold) at time zone 'Asia/Tokyo' from batch) => 23 8
         select timestamp '2026-10-25 02:30:00' at time zone 'Europe/Berlin' => 2026-10-25T02:30:00+01:00
         select timestamp '2026-03-29 02:30:00' at time zone 'Europe/Berlin' => 2026-03-29T03:30:00+02:00
+        where coalesce(date_trunc('day', sold at time zone 'Europe/Berlin') at time zone 'Europe/Berlin', sold at time zone 'Asia/Tokyo') = '2026-03-01T23:00:00Z' => 1300
         where sold > '2026-03-01 23:00' => 1300
         count(distinct sold) - count(distinct cast(sold as date)) => 2
         select cast('9999-12-31' as timestamp) => 9999-12-31T00:00:00
@@ -328,6 +329,7 @@ fn nulls_and_duplicates_count() {
         select shop from (select shop, batch.* exclude (shop) from batch full join (select 'c' shop) o using (shop)) => a a b c
         select shop from (select a.* from batch a) a full join (select 'c' shop) o using (shop) => a a b c
         select shop from batch full join (select 'c' shop) o using (shop) order by batch.shop => ! under another name
+        select length(batch.shop || 'x') + count(shop) from batch left join (select 'c' shop) o using (shop) group by batch.shop || 'x' => 3 4
         select batch.shop from batch full join (select 'c' shop) o using (shop) => - a a b
         select shop from batch natural full join (select 'c' shop) o group by shop order by shop => a b c",
     );
