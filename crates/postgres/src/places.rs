@@ -17,8 +17,8 @@ pub(crate) struct Places {
 impl Places {
     /// Returns a column that would get what another one got `before`, from records with `count` values without a name.
     pub(crate) fn shifted(&self, before: &Places, count: usize) -> Option<&str> {
-        let lists = [(&self.key, &before.key), (&self.values, &before.values)];
-        let shifted = lists.into_iter().find_map(|(now, before)| {
+        let lists = [(&self.key, &before.key, usize::MAX), (&self.values, &before.values, count)];
+        let shifted = lists.into_iter().find_map(|(now, before, count)| {
             let has = |places: &[Place], name: &str| places.iter().any(|(other, _)| other == name);
             now.iter().zip(before).take(count).find(|(new, old)| {
                 let is_renamed = new.1 == old.1 && !has(before, &new.0) && !has(now, &old.0);

@@ -154,8 +154,10 @@ impl Table {
             let row = rows.iter().find(|row| row.get::<_, &str>(0) == name)?;
             Some((name.clone(), row.get("attnum")))
         };
-        let by_position =
-            columns.iter().filter(|column| options.columns.is_empty() && !column.is_generated && !column.is_optional);
+        let by_position = columns
+            .iter()
+            .filter(|column| options.columns.is_empty() && !column.is_generated && !column.is_optional)
+            .filter(|column| !(options.is_mirror && keys.contains(&column.name)));
         let places = Places {
             table: name.clone(),
             values: by_position.filter_map(|column| place(&column.name)).collect(),
@@ -282,7 +284,8 @@ impl Table {
 
     /// Sends all rows that wait.
     pub(crate) fn send(&mut self, session: &Session) -> Result<()> {
-        if let Some(unnamed_values) = self.waiting.unnamed_values().filter(|_| !self.is_locked) {
+        let key_values = self.options.upsert.as_ref().filter(|_| self.options.is_mirror).map_or(0, Vec::len);
+        if let Some(unnamed_values) = self.waiting.unnamed_values(key_values).filter(|_| !self.is_locked) {
             self.follow_changes(session, unnamed_values)?;
         }
         let doubts = Doubts::here().at(&*self.sink);

@@ -61,11 +61,13 @@ impl Waiting {
         self.bytes
     }
 
-    /// Returns the highest number of values without a name in a row, if there are rows.
-    pub(crate) fn unnamed_values(&self) -> Option<usize> {
+    /// Returns the highest number of values without a name in a row, after its first `skipped` values, if there are rows.
+    pub(crate) fn unnamed_values(&self, skipped: usize) -> Option<usize> {
         self.runs
             .iter()
-            .map(|run| run.names.split_inclusive(|byte| *byte == 0).filter(|name| name.len() == 1).count())
+            .map(|run| {
+                run.names.split_inclusive(|byte| *byte == 0).skip(skipped).filter(|name| name.len() == 1).count()
+            })
             .max()
     }
 

@@ -173,6 +173,17 @@ def test_shifted_column(alter, is_mirror, edition, shop, tmp_path):
     assert life(4) == []
 
 
+def test_a_mirror_of_named_fields_can_lose_a_column_before_its_key(shop, tmp_path):
+    psql(shop, "CREATE TABLE t (legacy int, name text, id int PRIMARY KEY)")
+    app, channel = application(tmp_path), mp.Channel()
+    app.source("in", channel).to_table("rows").mirror("out", mp.PostgresSink(shop, "t"))
+    for key in 1, 2:
+        with app.start():
+            channel.push_blocking((key, {"name": "a"}))
+        psql(shop, "ALTER TABLE t DROP IF EXISTS legacy")
+    assert psql(shop, "TABLE t ORDER BY id") == ["a|1", "a|2"]
+
+
 def test_a_source_finds_the_values_of_a_new_column_after_a_vacuum(shop, tmp_path):
     def await_row(wanted):
         app, rows = application(tmp_path, "vacuumed"), {}
