@@ -162,10 +162,12 @@ def test_changed_key_type(pond, old, new):
     assert stopped.tick().state("kept").get(new) == 1
 
 
-@pytest.mark.parametrize(("old", "new"), [([1], 2**70), ([1], None), ([("a", None)], ("a", 1)), ([1, "a"], 2.5)])
+@pytest.mark.parametrize(
+    ("old", "new"), [([1], [2**70]), ([1], [None]), ([("a", None)], [("a", 1)]), ([1, "a"], [2.5]), ([1], [*"guest", 1])]
+)
 def test_optional_and_mixed_keys_have_no_changed_type(pond, old, new):
     test = pond(lambda app: collect(source(app).running_count("kept")), edition=2).feed("in", old).tick().stop_gracefully()
-    assert counted(test.feed("in", [new]).tick()) == []
+    assert counted(test.feed("in", new).tick()) == []
 
 
 def test_undecoded_state(pond):

@@ -14,7 +14,7 @@ impl Core {
             keys.check_encoded(entry(*slot).key.as_bytes()).map_err(|error| failed(*slot, error))?;
         }
 
-        self.operator.watch_keys(self.fresh.iter().map(|slot| entry(*slot).key.as_bytes()))?;
+        self.operator.watch_keys(self.fresh.iter().map(|slot| entry(*slot).key.as_bytes()));
         let mut is_first = true;
         let slots = (0..if codec.is_bincode() { 0 } else { self.table.entries.changes() })
             .map(|number| self.table.entries.changed_slot(number));

@@ -40,8 +40,9 @@ pub(crate) struct KeyNotes {
     found_by: Option<Describe>,
     /// It may have classes whose last key is gone.
     classes: Option<Mutex<BTreeSet<String>>>,
-    /// The types of the stored keys, if those that were read agree, until this program has made such a key.
-    awaited_form: Mutex<Option<String>>,
+    /// The types of the stored keys, if those that were read agree, until this program has made such a key. Those of another
+    /// key of the running batch follow.
+    awaited_form: Mutex<Option<(String, Option<String>)>>,
 }
 
 /// A class is a record with a colon in its name, after its module.
@@ -113,7 +114,7 @@ impl OperatorShared {
             })?;
         }
         check(&members).map_err(|error| Error::new(ErrorKind::Mismatch, error.to_string()))?;
-        self.notes.awaited_form = Mutex::new(forms.pop_first().filter(|_| forms.is_empty()));
+        self.notes.awaited_form = Mutex::new(forms.pop_first().filter(|_| forms.is_empty()).map(|form| (form, None)));
         self.notes.classes = Some(Mutex::new(classes));
         Ok(())
     }
@@ -130,28 +131,22 @@ impl OperatorShared {
         Ok(())
     }
 
-    /// Notes the classes of new keys, and doubts the first ones of this start if they have other types than the stored keys.
-    pub(crate) fn watch_keys<'k>(
-        &self,
-        keys: impl Iterator<Item = &'k [u8]> + Clone,
-    ) -> millpond_connector::Result<()> {
-        let (Some(known), mut new) = (&self.notes.classes, BTreeSet::new()) else { return Ok(()) };
+    /// Notes the classes of new keys, and the types of the first ones.
+    pub(crate) fn watch_keys<'k>(&self, keys: impl Iterator<Item = &'k [u8]> + Clone) {
+        let (Some(known), mut new) = (&self.notes.classes, BTreeSet::new()) else { return };
         keys.clone().for_each(|key| add_classes(key, &mut new));
         lock(known).extend(new);
-
-        let mut awaited = lock(&self.notes.awaited_form);
         let mut forms = keys.filter_map(|key| form_of(key, &mut BTreeSet::new()));
-        let Some((old, new)) = awaited.as_ref().and_then(|old| Some((old, forms.next()?))) else { return Ok(()) };
-        if new != *old && forms.all(|form| form != *old) {
-            let detail = format!("its stored keys have the types `{old}`, but the new ones have `{new}`");
-            Doubts::here().at(self.name.split('/').next().unwrap_or_default()).raise(
-                Doubt::CHANGED_KEY_TYPE,
-                1,
-                detail,
-            )?;
-        }
-        *awaited = None;
-        Ok(())
+        lock(&self.notes.awaited_form).take_if(|(old, new)| forms.any(|form| new.insert(form) == old));
+    }
+
+    /// Raises a doubt if all keys of the first batch with any have had other types than the stored ones.
+    pub(crate) fn doubt_key_types(&self) -> millpond_connector::Result<()> {
+        let Some((old, Some(new))) = lock(&self.notes.awaited_form).take_if(|(_, new)| new.is_some()) else {
+            return Ok(());
+        };
+        let detail = format!("its stored keys have the types `{old}`, but the new ones have `{new}`");
+        Doubts::here().at(self.name.split('/').next().unwrap_or_default()).raise(Doubt::CHANGED_KEY_TYPE, 1, detail)
     }
 
     /// Returns the record for a checkpoint.

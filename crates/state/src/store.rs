@@ -422,6 +422,12 @@ impl StateStore {
         Ok(())
     }
 
+    /// Judges the keys of a batch, if they are datums. Call it with no task open.
+    #[doc(hidden)]
+    pub fn doubt_key_types(&self) -> millpond_connector::Result<()> {
+        lock(&self.inner.operators).open.iter().try_for_each(|operator| operator.shared.doubt_key_types())
+    }
+
     /// Collects what a batch has changed in [served](OperatorSpec::served) operators. Call it after each batch, with no
     /// task open.
     pub fn computed(&self, batch: u64) {

@@ -156,7 +156,7 @@ impl Task {
         }
         let ended = guard::call(Place::TaskEnd, || {
             if counts {
-                return doubts.run(|| effects.into_iter().try_for_each(|effect| effect.keep()));
+                return effects.into_iter().try_for_each(|effect| effect.keep());
             }
             // Newest first, because later effects build on earlier ones.
             effects.into_iter().rev().for_each(|effect| effect.undo());

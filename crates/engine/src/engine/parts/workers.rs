@@ -216,7 +216,8 @@ impl BatchRunner {
             let doubts = Doubts::here();
             doubts.keep(raised);
             self.executor.reports.begin(rules, doubts);
-            caught(|| self.compute(times, elapsed_ms, inputs, empty, &outputs, listener_clock))
+            caught(|| self.compute(times, elapsed_ms, inputs, empty, &outputs, listener_clock))?;
+            store.doubt_key_types()
         };
         let ((outcome, raised), outside_tasks) =
             self.executor.reports.watch.during(times.last, || rules.apply(|| doubts.watch(compute)));
