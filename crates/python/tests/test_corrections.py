@@ -82,6 +82,13 @@ def test_rewritten_file(tmp_path, edition, is_in_place):
     assert values(folder.copy(Sale, 3)) == SALES
 
 
+def test_a_new_export_under_an_old_name_can_be_corrected(tmp_path):
+    folder = Folder(tmp_path, 2).put("id,cents\n0,4\n")
+    folder.copy(Sale, 1)
+    stops(folder.put(BROKEN), "a.csv, line 3")
+    assert values(folder.put(MENDED).copy(Sale, 4)) == [(0, 4), *SALES]
+
+
 def test_each_start_stops_until_the_file_is_gone_and_its_neighbors_arrive_once(folder):
     folder.put(BROKEN).put("id,cents\n4,8\n", "b.csv")
     for _ in range(2):

@@ -1,6 +1,6 @@
 //! Judges entries whose file is gone, and forgets them.
 
-use std::collections::{BTreeSet, HashMap};
+use std::collections::{BTreeMap, HashMap};
 use std::path::PathBuf;
 use std::time::Duration;
 
@@ -67,13 +67,13 @@ fn absent_for(entry: &Entry, now_ms: u64) -> Duration {
 /// Doubts the files of `withdrawn` plans that no longer begin with what earlier batches have read.
 pub(super) fn doubt_rewritten(
     entries: &[Entry],
-    withdrawn: &BTreeSet<PathBuf>,
+    withdrawn: &BTreeMap<PathBuf, bool>,
     place: &Place,
     report: &Report,
 ) -> Result<()> {
     let is_rewritten = |entry: &&Entry| {
         let has_changed = entry.absence.is_some_and(|absence| !absence.is_judged && absence.cause != Cause::Gone);
-        has_changed && entry.is_begun() && withdrawn.contains(&entry.file.path)
+        has_changed && entry.is_begun() && withdrawn.get(&entry.file.path) == Some(&true)
     };
     entries.iter().filter(is_rewritten).try_for_each(|entry| {
         let detail = format!(

@@ -1,6 +1,6 @@
 //! A file source after its start: it keeps the ledger up to date, and makes plans.
 
-use std::collections::{BTreeSet, VecDeque};
+use std::collections::{BTreeMap, VecDeque};
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
@@ -60,8 +60,8 @@ pub(super) struct Running {
     queue: VecDeque<usize>,
     /// The paths of entries that no listing shows.
     strays: Vec<PathBuf>,
-    /// The files of withdrawn plans, until the first listing.
-    withdrawn: BTreeSet<PathBuf>,
+    /// The files of withdrawn plans and whether they have committed lines, until the first listing.
+    withdrawn: BTreeMap<PathBuf, bool>,
     /// The batch of the last listing, and the length of the queue after it.
     listed: Option<(BatchTime, usize)>,
     /// The last batch has left records to a later one.
@@ -112,7 +112,7 @@ impl Running {
             undecided: Undecided::default(),
             rotating: Rotating::default(),
             queue: VecDeque::new(),
-            withdrawn: BTreeSet::new(),
+            withdrawn: BTreeMap::new(),
             listed: None,
             load_ms: None,
             awaits_listing: true,
@@ -172,7 +172,8 @@ impl Running {
     /// Reports the files of a withdrawn plan that cannot be read again.
     pub(super) fn report_gone(&mut self, withdrawn: &Plan) {
         for part in plan::decode(&withdrawn.read).unwrap_or_default().iter().flatten() {
-            self.withdrawn.insert(part.path.clone());
+            *self.withdrawn.entry(part.path.clone()).or_insert(true) &=
+                part.pieces.iter().all(|piece| piece.from.offset > 0);
             if matches!(self.place.store.open(&part.path, 0..1), Ok(None)) {
                 self.report.incident(
                     &part.path,

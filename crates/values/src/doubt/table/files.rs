@@ -20,7 +20,7 @@ doubts! {
         both: "Rotate files by renaming them.";
     REWRITTEN_FILE "rewritten_file": Stops,
         "The correction of a file has also changed lines that were committed, so it is read from its beginning.",
-        both: "Restore these lines byte for byte, or move the file away and put only its other lines into a new one.";
+        both: "Restore these lines byte for byte, or move the file away and put only its other lines into one with a new name.";
     FILES_BY_NAME "files_by_name": Shown,
         "A cluster of the second release divides files by name, so a renamed file can count twice.",
         both: "Do not rename files, or move the read ones away and give the source a new name.";
