@@ -83,7 +83,7 @@ impl Predecessor {
             (Checkpoints::new(&self.storage.checkpoints), Checkpoints::new(&storage.checkpoints).list(is_shared)?);
         for name in old.list(is_shared)?.into_keys().filter(|name| !copied.contains_key(name)) {
             if let Some(file) = old.read(name.as_ref())? {
-                storage.checkpoints.write_once(name.as_ref(), &file)?;
+                storage.checkpoints.write_once(name.as_ref(), &file).map(drop)?;
             }
         }
         Ok(())
