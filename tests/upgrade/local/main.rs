@@ -11,6 +11,7 @@
 //! - `values`: the second codec, and blocks with shapes
 //! - `answers`: recorded answers, open calls and skipped records
 //! - `pushes`: ids, and gaps in sequence numbers
+//! - `service`: a store, answered requests, withdrawn plans and rolling files
 //! - `calendar`: windows of the calendar, and the safeguards of watermarks
 //! - `stored`: reads a fixture's output and checkpoint
 //! - `coverage`: finds operators and connectors without a fixture
@@ -32,6 +33,7 @@ mod pushes;
 mod removals;
 mod rescued;
 mod rules;
+mod service;
 mod state;
 mod stored;
 mod tables;
