@@ -57,6 +57,7 @@ for name, task, table in [
     ("breast cancer", logistic, np.column_stack(load_breast_cancer(return_X_y=True))),
     ("approval", linear, of_river(datasets.TrumpApproval())),
     ("diabetes", linear, np.column_stack(load_diabetes(return_X_y=True, scaled=False))),
+    ("chicks", linear, of_river(datasets.ChickWeights())),
     ("iris", kmeans, standardized(*load_iris(return_X_y=True))),
     ("wine", kmeans, standardized(*load_wine(return_X_y=True))),
 ]:

@@ -15,6 +15,11 @@ const MAX_DEVIATIONS: f64 = 8.0;
 const USUAL_AFTER: f64 = 30.0;
 /// Number of steps in a batch before its weights are averaged.
 const SETTLED_AFTER: usize = 200;
+/// The squared gradients with which a weight of a linear model begins. Without them, its first steps would mostly follow noise.
+const WEIGHT_INERTIA: f64 = 400.0;
+/// The same for the intercept. Between centered features and labels, it is zero unless the labels drift. If it were quick, it would
+/// explain sorted labels by itself.
+const INTERCEPT_INERTIA: f64 = 100_000.0;
 /// An outlier is this many times further from the mean than any value before it.
 const OUTLIER: f64 = 4.0;
 /// A scale is spoiled if at most this many values make up its variance, and ordinary values differ `DWARFED` times less.
@@ -199,6 +204,10 @@ impl Regression {
     /// Learns records that follow each other in `values`, each with its label at the end.
     fn learn_mixed(&self, model: &LinearModel, values: &[f64]) -> Partial {
         let (mut learned, features) = (continued(model), model.weights.len());
+        if model.link == Link::Linear && learned.0.steps == 0.0 {
+            learned.0.features.iter_mut().for_each(|column| column.squared_gradients = WEIGHT_INERTIA);
+            learned.0.label.squared_gradients = INTERCEPT_INERTIA;
+        }
         let mut records = Vec::from_iter(values.chunks_exact(features + 1));
         // The same records get the same order, however they have arrived.
         records.sort_by_cached_key(|record| {
