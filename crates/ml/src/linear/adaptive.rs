@@ -255,7 +255,11 @@ impl Regression {
         }
         let label = if model.link == Link::Linear { own.label.observe(label, share) } else { label };
         let error = model.link.predict(sum) - label;
-        own.label.step(error, self.step_size, retained);
+        // The first errors are those of the weights, and a slow intercept would keep them for long.
+        let is_early = own.steps < memory.min(SETTLED_AFTER as f64);
+        if !(is_early && model.link == Link::Linear && Rules::of_batch() >= Rules::Third) {
+            own.label.step(error, self.step_size, retained);
+        }
         for (column, standardized) in own.features.iter_mut().zip(&*standardized) {
             column.step(error * standardized, self.step_size, retained);
         }
