@@ -17,6 +17,8 @@ use millpond_connector::guard;
 
 /// Maximum time that planning waits for a listing.
 const PATIENCE: Duration = Duration::from_millis(100);
+/// The same if no plan should come before the listing.
+const LONG_PATIENCE: Duration = Duration::from_secs(10);
 /// A directory with more files than this is not listed for every batch.
 pub(super) const MANY_FILES: usize = 1000;
 /// After such a listing, the next waits this many times its duration, up to [`PAUSE_LIMIT`].
@@ -64,14 +66,21 @@ impl Looks {
 
     /// Returns a listing that begins now, or an earlier one if the new one does not finish in time; `None` if there is
     /// neither. With a manual clock, always waits for a new one.
-    pub(super) fn next(&mut self, strays: &[PathBuf], interval: Duration, clock: &dyn Clock) -> Result<Option<Look>> {
+    pub(super) fn next(
+        &mut self,
+        strays: &[PathBuf],
+        interval: Duration,
+        is_needed: bool,
+        clock: &dyn Clock,
+    ) -> Result<Option<Look>> {
         let earlier = self.receive(Duration::ZERO)?;
         // A listing that has timed out may hang, so nothing waits for it again.
         if self.is_looking || (!is_manual(clock) && Instant::now() < self.next) {
             return Ok(earlier);
         }
         self.is_looking = self.requests.send(strays.to_vec()).is_ok();
-        Ok(self.receive(if is_manual(clock) { Duration::MAX } else { PATIENCE.min(interval / 2) })?.or(earlier))
+        let patience = if is_needed { LONG_PATIENCE } else { PATIENCE.min(interval / 2) };
+        Ok(self.receive(if is_manual(clock) { Duration::MAX } else { patience })?.or(earlier))
     }
 
     fn receive(&mut self, limit: Duration) -> Result<Option<Look>> {

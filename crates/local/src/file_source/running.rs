@@ -248,7 +248,8 @@ impl Running {
         if self.has_backlog && self.listed.is_some_and(is_busy) {
             return Ok(false);
         }
-        match self.looks.next(&self.strays, request.interval, &*self.clock) {
+        // After a new plan, the next start would not know of the withdrawn ones.
+        match self.looks.next(&self.strays, request.interval, !self.withdrawn.is_empty(), &*self.clock) {
             Ok(Some(look)) => self.update(look)?,
             Ok(None) => return Ok(false),
             Err(error) if is_outage(&self.place, &error) => {
