@@ -155,7 +155,11 @@ impl Server<'_> {
             return Ok(Verdict::Gap("has left its publication, and has returned"));
         }
         let is_altered = seen.values.zip(now.values).is_some_and(|(old, new)| old.versions != new.versions);
-        let has_new_column = seen.values.zip(now.values).is_some_and(|(old, new)| old.last_column < new.last_column);
+        let before_new = seen
+            .values
+            .zip(now.values)
+            .filter(|(old, new)| old.last_column < new.last_column)
+            .map(|(old, _)| old.last_column);
         let mut cause = found.has_other_values(seen).then_some("a column or its type was altered");
         if seen.parts.iter().any(|old| now.part(old.id).is_none_or(|part| old.link != 0 && old.link != part.link)) {
             cause = Some("a partition was detached or dropped");
@@ -179,8 +183,10 @@ impl Server<'_> {
                 false => is_not_after(origin.file_xid, old.truncated) || self.has_rows_from(table, part, seen.xid)?,
             };
             // A new file also hides that a new column had a value for the existing rows.
-            if has_new_column && !is_not_after(origin.file_xid, old.truncated) {
-                cause = cause.or(Some("its rows were rewritten"));
+            if let Some(last) = before_new.filter(|_| cause.is_none() && !is_not_after(origin.file_xid, old.truncated))
+                && self.has_values_after(table, last)?
+            {
+                cause = Some("its rows were rewritten");
             }
             let is_repaired = table.follows_rewrites && (is_altered || table.is_partitioned && !has_toast);
             match is_maintenance {
@@ -194,6 +200,19 @@ impl Server<'_> {
             }
         }
         Ok(cause.map_or(Verdict::Unchanged, Verdict::Rewritten))
+    }
+
+    /// Returns whether any row has a value in a column after the one with this number.
+    fn has_values_after(&self, table: &Table, column: i16) -> Result<bool> {
+        let sql = format!(
+            "SELECT coalesce(string_agg(quote_ident(attname), ', '), 'NULL') FROM pg_attribute WHERE attrelid = {} AND \
+             attnum > {column} AND NOT attisdropped AND attgenerated = '' AND {}",
+            table.id,
+            table.is_kept("attname")
+        );
+        let columns: String = self.query_one(WHAT, &sql)?.get(0);
+        let sql = format!("SELECT EXISTS (SELECT FROM {} WHERE num_nonnulls({columns}) > 0)", table.rows);
+        Ok(self.query_one(WHAT, &sql)?.get(0))
     }
 
     fn is_empty(&self, part: &Part) -> Result<bool> {
