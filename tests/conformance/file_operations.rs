@@ -277,6 +277,22 @@ fn run_in(directory: &Path, line: &str) {
     assert!(Command::new("sh").args(["-ec", line]).current_dir(directory).status().unwrap().success(), "{line}");
 }
 
+#[test]
+fn a_log_with_an_old_mtime_is_read_although_it_is_rotated_before_any_listing() {
+    for operations in [
+        &[ReuseName, Touch, Rotate][..],
+        &[ReuseName, Touch, Rotate, Rotate],
+        &[ReuseName, Touch, Rotate, Compress],
+        &[Redirect, Touch, Rotate, Compress],
+        &[Rotate, Append, Touch, Rotate],
+        &[Rotate, Compress, Append, Touch, Rotate, Compress],
+    ] {
+        let mut world = World::new([false; 3]);
+        operations.iter().for_each(|operation| world.apply(*operation, 0, Pause::Nothing));
+        assert_eq!(world.finish(), [], "{operations:?}");
+    }
+}
+
 proptest! {
     #![proptest_config(millpond_test_support::cases(24))]
 

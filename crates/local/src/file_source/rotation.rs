@@ -14,6 +14,15 @@ fn uncompressed(name: &str) -> &str {
     COMPRESSED.iter().find_map(|ending| name.strip_suffix(ending)).unwrap_or(name)
 }
 
+pub(super) fn is_compressed(path: &Path) -> bool {
+    uncompressed(&name(path)) != name(path)
+}
+
+/// Returns the number of a generation of a log: 2 for `app.log.2.gz`.
+pub(super) fn age(path: &Path, log: &Path) -> Option<u16> {
+    uncompressed(&name(path)).strip_prefix(&*name(log))?.strip_prefix('.')?.parse().ok()
+}
+
 /// Returns what all numbered generations of a file have in common: `app.log` for `app.log.2.gz`.
 pub(super) fn family(path: &Path) -> String {
     let is_number = |part: &str| part.bytes().all(|byte| byte.is_ascii_digit());

@@ -24,6 +24,9 @@ pub(super) type Undecided = HashMap<PathBuf, (u64, u64)>;
 /// Files that may be in the middle of a rotation, as they were before it, and when that was last noticed.
 pub(super) type Rotating = HashMap<PathBuf, (StoredFile, u64)>;
 
+/// Paths that have another file since the last listing, with the number of their entry and the former file.
+type Displaced = HashMap<PathBuf, (usize, StoredFile)>;
+
 /// What the comparison of a listing with the entries needs.
 pub(super) struct Surroundings<'a> {
     pub(super) probe: Probe<'a>,
@@ -93,10 +96,9 @@ pub(super) fn recognize<'a>(entries: &'a mut Vec<Entry>, look: Look, around: Sur
     let mut unlisted: Vec<Candidate> = candidates.extract_if(.., |candidate| !candidate.is_listed).collect();
 
     this.by_identity(&mut candidates, |_, _| true);
-    for (path, (number, file)) in displaced {
-        if this.cause(number).is_some() {
-            this.around.rotating.entry(path).or_insert((file, 0)).1 = this.around.writing.now_ms;
-        }
+    displaced.retain(|_, (number, _)| this.cause(*number).is_some());
+    for (path, (_, file)) in &displaced {
+        this.around.rotating.entry(path.clone()).or_insert((file.clone(), 0)).1 = this.around.writing.now_ms;
     }
     unlisted.extend(this.neighbours(candidates.iter().chain(&unlisted)));
     // An editor's backup gives way to the new version, but a rotated log with unread lines does not.
@@ -107,7 +109,7 @@ pub(super) fn recognize<'a>(entries: &'a mut Vec<Entry>, look: Look, around: Sur
     candidates.append(&mut unlisted);
     this.by_rotation(&mut candidates);
     this.by_content(&mut candidates);
-    this.admit(candidates);
+    this.admit(candidates, &displaced);
     this.note_absences();
 }
 

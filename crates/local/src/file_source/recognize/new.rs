@@ -3,18 +3,21 @@
 use std::collections::{HashMap, HashSet};
 use std::path::{Path, PathBuf};
 
-use super::{Candidate, Recognition, State};
+use super::{Candidate, Displaced, Recognition, State};
 use crate::file_source::entry::{Entry, Reach, Rest};
 use crate::file_source::probe::Likeness;
 use crate::file_source::report::Concern;
 use crate::file_source::rotation;
 use millpond_connector::files::StoredFile;
 
+/// The longest time between the renaming of a log and the birth of the next one.
+const ROTATION_NS: u64 = 10_000_000_000;
+
 impl Recognition<'_> {
     /// Gives the other files entries of their own, unless they may still turn out to be known.
-    pub(super) fn admit(&mut self, candidates: Vec<Candidate>) {
+    pub(super) fn admit(&mut self, candidates: Vec<Candidate>, displaced: &Displaced) {
         let unread = self.missing_by(|entry| self.identity(&entry.file).filter(|_| !entry.is_begun()));
-        let (mut paths, mut truncated) = (HashSet::new(), Vec::new());
+        let (mut paths, mut truncated, mut others) = (HashSet::new(), Vec::new(), Vec::new());
         let known = self.entries.len();
         for candidate in candidates {
             let file = &candidate.file;
@@ -32,6 +35,7 @@ impl Recognition<'_> {
                 && own.is_none()
                 && !originals.iter().any(|path| is_generation(file, self.around.rotating.get(path).map(|(log, _)| log)))
             {
+                others.extend(originals.iter().find_map(|path| displaced.get(path)).map(|log| (candidate, log)));
                 continue;
             }
             if self.waits(&candidate, &originals) {
@@ -49,6 +53,7 @@ impl Recognition<'_> {
                 self.add(candidate);
             }
         }
+        others.into_iter().for_each(|(candidate, log)| self.admit_backdated(candidate, log));
         self.pass_on_headers(known);
         for path in truncated.iter().filter(|path| !paths.contains(*path)) {
             self.around.report.incident(path, "was truncated before it was read: lines that are in no copy are lost");
@@ -64,6 +69,32 @@ impl Recognition<'_> {
             if self.cause(number).is_some() && !entry.is_begun() && lives_on() {
                 self.states[number] = State::Needless;
             }
+        }
+    }
+
+    /// Admits a generation that was born after its log, but has an older mtime, as `rsync -t` leaves it.
+    fn admit_backdated(&mut self, candidate: Candidate, (number, log): &(usize, StoredFile)) {
+        let (file, is_found) = (&candidate.file, self.cause(*number).is_none());
+        let has_moved = self.around.moved_ms.contains(&self.around.writing.now_ms);
+        if has_moved || file.size == 0 || file.created_ns < Some(log.arrived_ns) || self.is_link(&candidate) {
+            return;
+        }
+        let Some(age) = rotation::age(&file.path, &log.path) else { return };
+        if is_found {
+            if Some(age) < rotation::age(&self.entries[*number].file.path, &log.path) {
+                self.add(candidate);
+            }
+            return;
+        }
+        let is_rotated = self.paths.get(&log.path).map(|number| &self.entries[*number].file).is_some_and(|new| {
+            self.identity(new) != self.identity(log)
+                && new.created_ns <= Some(file.arrived_ns.saturating_add(ROTATION_NS))
+        });
+        // Compressing an old generation gives it a new birth too.
+        if is_rotated && (age <= 1 || !rotation::is_compressed(&file.path)) {
+            let what = "has arrived after its log, but has an older mtime. It is read, although it may be an old copy";
+            self.around.report.incident(&file.path, what);
+            self.add(candidate);
         }
     }
 

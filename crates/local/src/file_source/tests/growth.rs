@@ -228,3 +228,14 @@ fn a_json_array_that_is_cut_off_is_reported_once_its_writer_has_ended() {
     site.append("b", r#""d"]"#);
     assert_eq!((site.settle(), site.incidents()), ("d".into(), 1));
 }
+
+#[test]
+fn a_generation_that_was_copied_in_after_its_log_stays_unread() {
+    for change in ["mv app.log.1 app.log.2; mv app.log app.log.1; echo bb > app.log", "echo bb > app.log"] {
+        let mut site = Site::glob("*.log");
+        site.sh("echo a > app.log; echo old > app.log.1; touch -d 2001-01-01 app.log.1");
+        assert_eq!(site.settle(), "a");
+        site.sh(change);
+        assert_eq!(site.settle(), "bb", "{change}");
+    }
+}

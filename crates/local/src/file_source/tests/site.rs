@@ -2,11 +2,15 @@
 
 use std::io::Write;
 use std::process::Command;
+use std::sync::RwLock;
 
 use super::*;
 
 /// Later than the mtimes of files that the system stamps.
 pub(super) const ZERO_MS: u64 = 4_000_000_000_000;
+
+/// A shell that starts has the open files of all tests for a moment, so it counts as their writer. A batch waits for it.
+static SHELLS: RwLock<()> = RwLock::new(());
 
 pub(super) struct Site {
     pub(super) root: PathBuf,
@@ -60,6 +64,7 @@ impl Site {
 
     /// Plans a batch some seconds later, and returns its records with spaces between them.
     pub(super) fn after(&mut self, seconds: u64) -> Result<String> {
+        drop(SHELLS.write());
         self.clock.set_ms(self.clock.now_ms() + 1000 * seconds);
         self.newest = self.source.plan(&request(self.clock.now_ms()))?;
         self.positions =
@@ -77,6 +82,7 @@ impl Site {
     }
 
     pub(super) fn sh(&self, line: &str) {
+        let _running = SHELLS.read();
         assert!(Command::new("sh").args(["-ec", line]).current_dir(&self.root).status().unwrap().success(), "{line}");
     }
 
