@@ -196,7 +196,7 @@ impl Group {
             let (Some(session), Transaction::Open(sinks)) = (session, transaction) else { return Err(undecided()) };
             tables.values_mut().try_for_each(|table| table.send(session))?;
             if session.is_pooled() {
-                tables.values_mut().for_each(Table::reset);
+                tables.values_mut().for_each(Table::forget_statements);
             }
             // What a commit would refuse is refused now, with the name of the constraint.
             session.execute("a deferred constraint is violated", "SET CONSTRAINTS ALL IMMEDIATE")?;

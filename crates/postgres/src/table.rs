@@ -341,11 +341,16 @@ impl Table {
         self.inserts.len()
     }
 
-    /// Forgets the rows that wait, and the statements, whose temporary tables are dropped.
+    /// Forgets the statements, whose temporary tables are dropped.
+    pub(crate) fn forget_statements(&mut self) {
+        self.inserts.clear();
+    }
+
+    /// Also forgets the transaction, and the rows that wait.
     pub(crate) fn reset(&mut self) {
         self.is_locked = false;
         self.waiting.clear();
-        self.inserts.clear();
+        self.forget_statements();
     }
 
     /// Prepares the statements for rows with these columns.
