@@ -42,6 +42,12 @@ impl Row for (u32, f64) {
     }
 }
 
+impl Row for (u32, rust_decimal::Decimal) {
+    fn line(self) -> String {
+        self.1.to_string()
+    }
+}
+
 fn run<T: Row>(app: &App, way: Way, csv: Csv) -> Outcome {
     let files = FileSource::directory(app.path("in")).existing_files(true).quiet_time(Duration::ZERO);
     let context = app.builder(way).task_attempts(1).recovery_attempts(0).open(|graph| {
@@ -117,6 +123,26 @@ fn repeated_header() {
     let outputs = three_ways(Doubt::REPEATED_HEADER, "in", 1, |way| read::<Cells>(way, Csv::new(), joined));
     let rows = "id=1 item=tea\nid=2 item=jam\n";
     assert_eq!(outputs, (rows.into(), Some(rows.into())));
+}
+
+#[test]
+fn total_row() {
+    for (last, label) in [("Total", "Total"), ("\"GRAND TOTAL:\"", "GRAND TOTAL:")] {
+        let text = format!("item,price\ntea,5\n{last},5\n");
+        let outputs = three_ways(Doubt::TOTAL_ROW, "in", 1, |way| read::<Cells>(way, Csv::new(), &text));
+        assert_eq!(outputs.0, format!("item=tea price=5\nitem={label} price=5\n"));
+    }
+    undoubted(read::<Cells>(Way::With, Csv::new(), "item,price\nTotal,5\nTotal Recall,5\n"));
+}
+
+#[test]
+fn underscored_number() {
+    let (guessed, prevented) = three_ways(Doubt::UNDERSCORED_NUMBER, "in", 1, |way| {
+        let outcome = read::<(u32, rust_decimal::Decimal)>(way, Csv::new(), "id,amount\n1,1_0\n");
+        outcome.or_else(|error| Ok((Vec::new(), error.to_string())))
+    });
+    assert_eq!(guessed, "10\n");
+    assert!(format!("{prevented:?}").contains("no underscores"), "{prevented:?}");
 }
 
 #[test]

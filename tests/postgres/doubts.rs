@@ -89,3 +89,9 @@ fn doubt_bytea_escapes() {
 fn doubt_list_as_bytea() {
     assert_eq!(value(Doubt::LIST_AS_BYTEA, "bytea", json!(["a"])), r"\x5b2261225d");
 }
+
+#[test]
+fn doubt_list_as_dimension() {
+    let row = std::collections::BTreeMap::from([("v", vec![vec![1, 2]])]);
+    assert_eq!(written(Doubt::LIST_AS_DIMENSION, "out:v", "CREATE TABLE t (v jsonb[])", row), "{{1,2}}");
+}

@@ -186,6 +186,11 @@ impl Writer<'_> {
             }
             Form::Bytes => self.bytes(text, shape),
             Form::Interval => self.interval(text, shape == Shape::List),
+            Form::Json if shape == Shape::List && self.column.is_array => {
+                self.guesses
+                    .add(Doubt::LIST_AS_DIMENSION, "an array of JSON, which takes a list for another dimension");
+                Err(Stays)
+            }
             // The list is another dimension.
             _ if shape == Shape::List && self.column.is_array => Err(Stays),
             Form::Date | Form::Time => self.moment(text),

@@ -134,7 +134,7 @@ impl Field {
                 Token::Float(number.parse().map_err(|_| "it is no number")?).into()
             }
             "bool" => Token::Bool(cell.boolean()?).into(),
-            "number" => Datum::from(&*cell.number()?),
+            "number" => Datum::from(&*cell.decimal()?),
             "date" => Datum::from(&*cell.date()?),
             "day" => Datum::from(&*cell.day()?),
             _ if Rules::of_batch() < Rules::Third => cell.text.into(),

@@ -109,6 +109,19 @@ impl<'a> Cell<'a> {
         self.number_with_marks(has_point)
     }
 
+    /// Like [`number`](Self::number), for the parsers of decimals, which skip underscores.
+    #[doc(hidden)]
+    pub fn decimal(self) -> Result<Cow<'a, str>, &'static str> {
+        if self.text.contains('_') && self.text.trim().replace('_', "").parse::<f64>().is_ok() {
+            if Doubt::UNDERSCORED_NUMBER.is_prevented() {
+                return Err("a number has no underscores");
+            }
+            let detail = format!("a number in column `{}` has underscores", self.column.name);
+            Doubts::here().note(Doubt::UNDERSCORED_NUMBER, 1, detail);
+        }
+        self.number()
+    }
+
     /// Programs and spreadsheets both write tabs, so `1.250` has two readings there.
     fn guesses_point(self) -> bool {
         if self.number_with_marks(false).is_ok() || self.number_with_marks(true).is_err() {

@@ -176,6 +176,24 @@ impl<'l> Table<'l> {
         are_rows.then_some((Doubt::QUOTED_ROWS, "and the next ones are one row, because a cell begins with a quote"))
     }
 
+    /// Returns whether a row begins as spreadsheets label their sums.
+    #[inline]
+    pub(crate) fn is_total(&self, row: &[u8]) -> bool {
+        const LABELS: [&str; 6] = ["total", "totals", "grand total", "sum", "summe", "gesamt"];
+        let row = row.strip_prefix(b"\"").unwrap_or(row);
+        let ends = |rest: &[u8]| {
+            rest.strip_prefix(b":")
+                .unwrap_or(rest)
+                .first()
+                .is_some_and(|byte| [b'"', self.notation.separator].contains(byte))
+        };
+        matches!(row.first().map(u8::to_ascii_lowercase), Some(b't' | b'g' | b's'))
+            && self.width > 1
+            && LABELS.iter().any(|label| {
+                row.get(label.len()..).is_some_and(ends) && row[..label.len()].eq_ignore_ascii_case(label.as_bytes())
+            })
+    }
+
     pub(crate) fn row<'a>(&'a mut self, row: &'a [u8]) -> Result<Row<'a>, String> {
         let (text, cells) = self.splitter.split(utf8(row)?)?;
         while self.width == 0 && self.layout.csv.lacks_header && self.columns.len() < cells.len() {

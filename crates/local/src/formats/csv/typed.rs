@@ -249,8 +249,8 @@ impl<'de> Deserializer<'de> for OfCell<'_> {
             {
                 Err(Error::custom("it is missing"))
             }
-            Wanted::Decimal => visitor.visit_str(&cell.number().map_err(Error::custom)?),
-            Wanted::FixedPoint => visitor.visit_str(unrounded(&cell.number().map_err(Error::custom)?)?),
+            Wanted::Decimal => visitor.visit_str(&cell.decimal().map_err(Error::custom)?),
+            Wanted::FixedPoint => visitor.visit_str(unrounded(&cell.decimal().map_err(Error::custom)?)?),
             Wanted::Date => visitor.visit_str(&cell.date().map_err(Error::custom)?),
             Wanted::Day => visitor.visit_str(&cell.day().map_err(Error::custom)?),
             Wanted::Unknown => guess(cell, visitor),

@@ -43,12 +43,18 @@ doubts! {
     REPEATED_HEADER "repeated_header": Shown,
         "A row of CSV equals the header, as in files that were joined, and is left out.",
         both: "Add the files one by one.";
+    TOTAL_ROW "total_row": Shown,
+        "The last row of CSV begins with a word such as `Total`, and counts as a record.",
+        both: "Delete such rows, or leave them out with a `filter`.";
     UNFILLED_FIELD "unfilled_field": Stops,
         "A field keeps its default, while a column of the CSV file fills no field.",
         both: "Give the field the name of its column, or rename the columns with `columns` and `header_line`.";
     GUESSED_DECIMAL_MARK "guessed_decimal_mark": SafeDefault("takes the row for malformed"),
         "A number such as 1.250 between tabs or bars is read as a fraction, but may be in the thousands.",
         both: "Set `decimal_mark`.";
+    UNDERSCORED_NUMBER "underscored_number": SafeDefault("takes the row for malformed"),
+        "A decimal ignores the underscores of a cell such as `1_0`.",
+        both: "Read the column as text, and convert it in a `map`.";
     QUOTED_ROWS "quoted_rows": FailsRecord,
         "Quotes make one row of several lines of CSV, although each has as many cells as the header.",
         both: "Set `quotes`: to none if they are part of the text, and otherwise to doubled.";

@@ -75,6 +75,9 @@ doubts! {
     BYTEA_ESCAPES "bytea_escapes": Stops,
         "A `bytea` reads the backslashes of a text as escapes.",
         both: "Convert the text to bytes.";
+    LIST_AS_DIMENSION "list_as_dimension": Stops,
+        "A list within a `jsonb[]` becomes another dimension of the array, and no document.",
+        both: "Write each element as JSON text, or make the column a `jsonb`.";
     LIST_AS_BYTEA "list_as_bytea": Stops,
         "A `bytea` stores a list of anything but bytes as JSON text.",
         both: "Make the column an array or a `jsonb`.";
@@ -86,6 +89,6 @@ doubts! {
         "An Iceberg table has snapshots that are older than five days, and no retention, so its metadata grows with each commit.",
         both: "Set the table's property `history.expire.max-snapshot-age-ms`.";
     DROPPED_COLUMN "dropped_column": Stops,
-        "`IcebergSink` adds a column again that another program has dropped.",
+        "`DeltaSink` or `IcebergSink` adds a column again that another program has dropped.",
         both: "Add the column yourself. To drop it, first run the program without its field.";
 }
