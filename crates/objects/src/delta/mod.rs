@@ -18,17 +18,19 @@ mod upkeep;
 
 use std::time::Duration;
 
+use millpond_connector::doubt::Doubts;
 use millpond_connector::sink::{EncodedSink, ValueOnly};
 use millpond_connector::{Error, ErrorKind, Result};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use serde_json::{Value, json};
+use xxhash_rust::xxh3::xxh3_64;
 
 use self::snapshot::Snapshot;
 use self::upkeep::Upkeep;
 use crate::shape::Shape;
 use crate::table::scalar::Partition;
-use crate::table::{Commit, Definition, Layout, LiveFiles, Log, Marks, now_ms, unsupported};
+use crate::table::{Commit, Definition, Layout, LiveFiles, Log, Marks, now_ms, schema, unsupported};
 use crate::{ObjectFiles, ObjectSink, Parquet, TableSink};
 
 /// Appends a stream to a Delta table, exactly once. [`TableSink`] has the settings.
@@ -88,7 +90,14 @@ impl<T: Serialize + DeserializeOwned + 'static> EncodedSink<T, ValueOnly> for Ta
         let name = format!("Delta table {}", millpond_connector::files::FileStore::root(&files).display());
         let open = move |shape: &Shape| -> Result<Box<dyn Log>> {
             let (snapshot, definition) = (Snapshot::new(files.separate(), !shape.key.is_empty()), definition.clone());
-            Ok(Box::new(DeltaLog { snapshot, definition, compaction_files, commit_interval, upkeep: None }))
+            Ok(Box::new(DeltaLog {
+                snapshot,
+                definition,
+                compaction_files,
+                commit_interval,
+                upkeep: None,
+                doubts: Doubts::here(),
+            }))
         };
         self.build(name, Box::new(open))
     }
@@ -100,11 +109,27 @@ struct DeltaLog {
     compaction_files: usize,
     commit_interval: Duration,
     upkeep: Option<Upkeep>,
+    doubts: Doubts,
 }
 
 impl DeltaLog {
     fn plan(&self, shape: &Shape) -> Result<(Layout, Vec<Value>)> {
         plan::plan(self.snapshot.version.map(|_| &self.snapshot.state), &self.definition, shape)
+    }
+
+    /// Doubts the columns that the table has lost. It keeps no earlier schemas, so a writer notes a digest of its columns as a
+    /// transaction. Returns that if it is new.
+    fn check_columns(&self, commit: &Commit<'_>) -> Result<Option<(String, u64)>> {
+        let (mut columns, state) = (plan::columns(commit.shape)?, &self.snapshot.state);
+        columns.sort();
+        let (id, digest) = (format!("{}/columns", commit.writer), xxh3_64(columns.join("\0").as_bytes()) >> 32);
+        let is_noted = state.transactions.get(&id).is_some_and(|noted| noted["version"] == digest);
+        if !is_noted && commit.is_fence() {
+            return Ok(Some((id, digest)));
+        }
+        let present = schema::names(&protocol::check(&state.protocol, &state.metadata)?, &|_| true, "");
+        columns.retain(|name| !present.contains(name));
+        commit.doubt_dropped(&columns, &self.doubts).map(|()| None)
     }
 }
 
@@ -163,6 +188,7 @@ impl Log for DeltaLog {
         all.extend(changes);
         let txn = |(id, version)| json!({"txn": {"appId": id, "version": version, "lastUpdated": now_ms()}});
         all.extend(commit.marks.named(commit.writer).map(txn));
+        all.extend(self.check_columns(commit)?.map(txn));
         for file in commit.files {
             all.push(actions::add(file, &actions::partition_values(&layout, &file.partition).collect(), true));
         }

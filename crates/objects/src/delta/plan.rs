@@ -45,3 +45,10 @@ pub(super) fn plan(table: Option<&State>, definition: &Definition, shape: &Shape
     let non_empty = positions.into_iter().filter(|at| !fields[*at].is_nullable()).collect();
     Ok((Layout { fields, partition_by, stored, non_empty }, changes))
 }
+
+/// Returns the names of all columns of the records.
+pub(super) fn columns(shape: &Shape) -> Result<Vec<String>> {
+    let mut wanted = schema::empty();
+    schema::merge(&mut protocol::Words, &mut wanted, &shape.fields, "")?;
+    Ok(schema::names(&wanted, &|_| true, ""))
+}

@@ -100,21 +100,10 @@ impl Metadata {
     /// Returns the new columns of a plan that the table has had before. After a fence it has had all, whatever schemas it keeps.
     pub(super) fn added_again(&self, plan: &Plan, is_fenced: bool) -> Vec<String> {
         let last_id = self.0["last-column-id"].as_i64().unwrap_or(0);
-        let had = |name: &String| elements(&self.0["schemas"]).iter().any(|old| columns(old, 0, "").contains(name));
-        columns(&plan.schema, last_id, "").into_iter().filter(|name| is_fenced || had(name)).collect()
+        let columns = |of, last_id| schema::names(of, &|field| field["id"].as_i64() > Some(last_id), "");
+        let had = |name: &String| elements(&self.0["schemas"]).iter().any(|old| columns(old, 0).contains(name));
+        columns(&plan.schema, last_id).into_iter().filter(|name| is_fenced || had(name)).collect()
     }
-}
-
-/// Returns the names, such as `lines.price`, of the columns in a type whose ids are above `last_id`.
-fn columns(of: &Value, last_id: i64, path: &str) -> Vec<String> {
-    let parts = ["element", "key", "value"].iter().filter_map(|key| of.get(key));
-    let mut names: Vec<_> = parts.flat_map(|part| columns(part, last_id, path)).collect();
-    for field in elements(&of["fields"]) {
-        let name = format!("{path}{}", field["name"].as_str().unwrap_or_default());
-        names.extend((field["id"].as_i64() > Some(last_id)).then(|| name.clone()));
-        names.extend(columns(&field["type"], last_id, &format!("{name}.")));
-    }
-    names
 }
 
 /// Refuses the identity of a UUID. PyIceberg's filters skip matching files of such partitions.

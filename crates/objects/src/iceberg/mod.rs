@@ -21,7 +21,7 @@ use std::path::PathBuf;
 use millpond_connector::doubt::Doubts;
 use millpond_connector::files::FileStore;
 use millpond_connector::sink::{EncodedSink, ValueOnly};
-use millpond_connector::{Doubt, Error, ErrorKind, Result};
+use millpond_connector::{Error, ErrorKind, Result};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use serde_json::{Value, json};
@@ -161,13 +161,7 @@ impl Log for IcebergLog {
 
     fn commit(&mut self, commit: &Commit<'_>) -> Result<bool> {
         let (table, plan) = (&self.metadata.0, self.metadata.plan(&self.definition, commit.shape)?);
-        for column in self.metadata.added_again(&plan, !commit.files.is_empty()) {
-            let detail = format!("column `{column}` was dropped, and the records still have its field");
-            let raised = self.doubts.part(&column).raise(Doubt::DROPPED_COLUMN, 1, detail);
-            // The thread that ships would retry an error of the configuration.
-            let kind = if commit.files.is_empty() { ErrorKind::Configuration } else { ErrorKind::Restore };
-            raised.map_err(|refusal| Error::new(kind, refusal.to_string()))?;
-        }
+        commit.doubt_dropped(&self.metadata.added_again(&plan, !commit.is_fence()), &self.doubts)?;
         let (snapshot, written) =
             NewSnapshot::write(&self.files, &self.metadata, &plan, commit.files, commit.replaced)?;
         let requirements = json!([

@@ -21,6 +21,7 @@ pub(crate) mod writer;
 
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
+use millpond_connector::doubt::{Doubt, Doubts};
 use millpond_connector::{Error, ErrorKind, Result};
 
 pub(crate) use self::layout::{DataFile, Definition, Layout, LiveFiles, Replaced, failed, malformed, unsupported};
@@ -64,6 +65,23 @@ pub(crate) struct Commit<'a> {
     pub(crate) shape: &'a Shape,
     pub(crate) files: &'a [DataFile],
     pub(crate) replaced: &'a Replaced,
+}
+
+impl Commit<'_> {
+    pub(crate) fn is_fence(&self) -> bool {
+        self.files.is_empty() && self.replaced.is_empty()
+    }
+
+    /// Raises a doubt for each of the columns that it adds again.
+    pub(crate) fn doubt_dropped(&self, columns: &[String], doubts: &Doubts) -> Result<()> {
+        // The thread that ships would retry an error of the configuration.
+        let kind = if self.is_fence() { ErrorKind::Configuration } else { ErrorKind::Restore };
+        columns.iter().try_for_each(|column| {
+            let detail = format!("column `{column}` was dropped, and the records still have its field");
+            let raised = doubts.part(column).raise(Doubt::DROPPED_COLUMN, 1, detail);
+            raised.map_err(|refusal| Error::new(kind, refusal.to_string()))
+        })
+    }
 }
 
 /// A table format. All methods refer to the version that was read last.

@@ -56,6 +56,19 @@ pub(crate) fn elements(array: &Value) -> &[Value] {
     array.as_array().map_or(&[], Vec::as_slice)
 }
 
+/// Returns the names, such as `lines.price`, of the columns in a type for which `counts` holds.
+pub(crate) fn names(of: &Value, counts: &dyn Fn(&Value) -> bool, path: &str) -> Vec<String> {
+    let keys = ["element", "key", "value", "elementType", "keyType", "valueType"];
+    let mut all: Vec<_> =
+        keys.iter().filter_map(|key| of.get(key)).flat_map(|part| names(part, counts, path)).collect();
+    for field in elements(&of["fields"]) {
+        let name = format!("{path}{}", field["name"].as_str().unwrap_or_default());
+        all.extend(counts(field).then(|| name.clone()));
+        all.extend(names(&field["type"], counts, &format!("{name}.")));
+    }
+    all
+}
+
 /// Adds missing fields to `schema`, and returns `wanted` as they are written. `path` precedes their names in messages.
 pub(crate) fn merge(dialect: &mut dyn Dialect, schema: &mut Value, wanted: &Fields, path: &str) -> Result<Fields> {
     let fields = schema.get_mut("fields").and_then(Value::as_array_mut);
