@@ -2,6 +2,7 @@
 
 import json
 import urllib.request
+from contextlib import suppress
 from datetime import datetime, timezone
 from decimal import Decimal
 from uuid import uuid4
@@ -184,18 +185,35 @@ def test_a_mirror_of_named_fields_can_lose_a_column_before_its_key(shop, tmp_pat
     assert psql(shop, "TABLE t ORDER BY id") == ["a|1", "a|2"]
 
 
-def test_a_source_finds_the_values_of_a_new_column_after_a_vacuum(shop, tmp_path):
-    def await_row(wanted):
-        app, rows = application(tmp_path, "vacuumed"), {}
-        app.table("in", mp.PostgresSource(shop, "vacuumed"), dict).updates().for_each_batch(lambda batch, _: rows.update(batch))
-        with app.start() as running:
-            wait(running, "the row", lambda: rows.get(1) == wanted)
+def await_row(shop, directory, table, wanted):
+    app, rows = application(directory, table), {}
+    app.table("in", mp.PostgresSource(shop, table), dict).updates().for_each_batch(lambda batch, _: rows.update(batch))
+    with app.start() as running:
+        wait(running, "the row", lambda: rows.get(wanted["id"]) == wanted)
 
+
+def test_a_source_finds_the_values_of_a_new_column_after_a_vacuum(shop, tmp_path):
     psql(shop, "CREATE TABLE vacuumed (id int PRIMARY KEY, v text); INSERT INTO vacuumed VALUES (1, 'a')")
-    await_row({"id": 1, "v": "a"})
+    await_row(shop, tmp_path, "vacuumed", {"id": 1, "v": "a"})
     psql(shop, "ALTER TABLE vacuumed ADD w int DEFAULT 3; ALTER TABLE vacuumed ALTER w DROP DEFAULT")
     psql(shop, "VACUUM FULL vacuumed")
-    await_row({"id": 1, "v": "a", "w": 3})
+    await_row(shop, tmp_path, "vacuumed", {"id": 1, "v": "a", "w": 3})
+
+
+@pytest.mark.parametrize(
+    ("table", "alter", "undo"),
+    [
+        ("retyped", "ALTER v TYPE oid", "ALTER v TYPE int"),
+        ("renamed", "RENAME v TO w", "RENAME w TO v"),
+        ("widened", "ADD w int DEFAULT 3", "DROP w"),
+    ],
+)
+def test_a_source_copies_again_after_a_migration_that_was_undone_in_its_downtime(table, alter, undo, shop, tmp_path):
+    psql(shop, f"CREATE TABLE {table} (id int PRIMARY KEY, v int); INSERT INTO {table} VALUES (1, -1)")
+    await_row(shop, tmp_path, table, {"id": 1, "v": -1})
+    for sql in f"ALTER TABLE {table} {alter}", f"INSERT INTO {table} VALUES (2, -1)", f"ALTER TABLE {table} {undo}":
+        psql(shop, sql)
+    await_row(shop, tmp_path, table, {"id": 2, "v": -1})
 
 
 class Delta:
@@ -215,11 +233,11 @@ class Delta:
     def values(self):
         return [row["v"] for row in read(f"delta_scan('{self.path}') WHERE v IS NOT NULL ORDER BY id")]
 
-    def replace_column(self, of):
+    def replace_column(self, of, name="v"):
         """Overwrites the table, as Spark's `overwriteSchema` does."""
         table = self.actions("metaData")[-1]
         schema = json.loads(table["schemaString"])
-        schema["fields"][1]["type"] = of
+        schema["fields"][1] |= {"type": of, "name": name, "nullable": True}
         actions = [{"metaData": table | {"schemaString": json.dumps(schema)}}]
         actions += [{"remove": {"path": file["path"], "dataChange": True}} for file in self.actions("add")]
         (aside := self.path / "aside").write_text("\n".join(map(json.dumps, actions)))
@@ -298,3 +316,23 @@ def test_a_replaced_column_of_a_lake_gets_the_given_value_or_the_rows_wait(new, 
         channel.push_blocking((2, Decimal("1.25")))
     assert lake.values() == wanted
     until("the warning", lambda: wanted or "the table was changed" in caplog.text)
+
+
+@pytest.mark.parametrize("is_live", [False, True])
+def test_delta_gets_a_dropped_column_again_only_if_that_is_allowed(is_live, tmp_path):
+    lake = Delta(tmp_path)
+    app, channel = writing(tmp_path, lake.sink({"id": int, "v": int}))
+    # Whether the stop reports the refusal depends on when the rows are shipped.
+    with suppress(mp.Error), app.start() as running:
+        channel.push_blocking((1, 5))
+        wait(running, "the first commit", lake.count)
+        lake.replace_column("long", "other")
+        if is_live:
+            channel.push_blocking((2, 6))
+    with pytest.raises(mp.Error, match="doubt dropped_column at `out:v`"), app.start():
+        pass
+    assert lake.count() == 1
+    app.allow("dropped_column", "out:v")
+    with app.start():
+        channel.push_blocking((3, 7))
+    assert lake.values() == ([6, 7] if is_live else [7])

@@ -351,6 +351,14 @@ impl Table {
         one == two || self.is_partitioned && one.len() == two.len() && one.iter().all(|column| two.contains(column))
     }
 
+    /// Returns whether the log shows a change of columns that is gone from the catalog, so that no survey may have seen it.
+    pub(super) fn was_undone(&self, before: &[Column], logged: &[Column], present: &[Column]) -> bool {
+        before.iter().chain(logged).filter(|column| !self.skipped.contains(&column.name)).any(|column| {
+            let type_in = |all: &[Column]| all.iter().find(|one| one.name == column.name).map(|one| one.type_id);
+            type_in(before) == type_in(present) && type_in(before) != type_in(logged)
+        })
+    }
+
     /// Returns the SQL condition that the name of a column is not skipped.
     pub(super) fn is_kept(&self, name: &str) -> String {
         let skipped: Vec<String> = self.skipped.iter().map(|column| escape_literal(column)).collect();

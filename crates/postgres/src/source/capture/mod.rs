@@ -206,6 +206,10 @@ impl Capture<'_> {
         let table = &self.tables[at];
         self.group.copies[at].range.take_if(|range| !table.are_alike(&range.columns, &columns));
         if !table.are_alike(&columns, &self.group.position.tables[at].columns) {
+            let present = self.server.present_layout(table)?.columns;
+            if table.was_undone(&self.group.position.tables[at].columns, &columns, &present) {
+                self.rewritten(at, "a column was altered, and changed back", true)?;
+            }
             self.check()?;
             let text = self.server.schema_change(table, &self.group.position.tables[at].columns, &columns)?;
             self.handle.report_error(&text);
