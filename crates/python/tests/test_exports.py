@@ -241,3 +241,9 @@ def test_the_python_that_peek_prints_reads_the_file(folder, monkeypatch, content
 def test_peek_names_what_it_cannot_read(folder):
     for done, words in [(peek(folder), "in/a.csv"), (peek(folder.put(b"PAR1\x15\na")), "Parquet")]:
         assert done.returncode != 0 and words in done.stderr and "Traceback" not in done.stderr, done
+
+
+def test_peek_takes_no_broken_json_for_csv(folder):
+    (folder.home / "a.jsonl").write_text('id":1,"v":2}\n{"id":2,"v":3}\n')
+    done = peek(folder, "a.jsonl")
+    assert done.returncode != 0 and "line 1" in done.stderr, done

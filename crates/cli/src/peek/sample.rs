@@ -76,7 +76,7 @@ pub(super) struct Sample {
 }
 
 impl Sample {
-    /// Returns `None` unless the file begins with an object.
+    /// Returns `None` unless the file begins with an object, or is named as JSON.
     pub(super) fn of_json(path: &Path) -> Option<Sample> {
         let mut file = FileRecords::<Map<String, Value>>::json::<Map<String, Value>>(path, Json::default()).ok()?;
         let mut sample = Sample { format: "JSON".into(), ..Sample::default() };
@@ -91,7 +91,9 @@ impl Sample {
                 Err(error) => sample.faults.push(error.to_string()),
             }
         }
-        (sample.rows > 0).then_some(sample)
+        let is_named =
+            path.extension().is_some_and(|ending| ["json", "jsonl", "ndjson"].iter().any(|one| ending == *one));
+        (sample.rows > 0 || is_named).then_some(sample)
     }
 
     pub(super) fn of_csv(path: &Path, csv: Csv) -> Result<Sample> {
