@@ -218,7 +218,7 @@ impl Chooser {
                 if matches!(field.data_type(), Timestamp(..)) && !scope.type_of(expr).is_numeric() =>
             {
                 let to = self.target(expr, field, scope);
-                return Ok(times::cast(take(expr), to, scope));
+                return Ok(times::written_cast(take(expr), to, scope));
             }
             Expr::TryCast(TryCast { expr, field }) => {
                 let to = self.target(expr, field, scope);

@@ -32,8 +32,20 @@ pub(super) fn target(from: &DataType, to: &Field) -> DataType {
     }
 }
 
+/// Carries out a cast of the query. A second `at time zone` reads the clocks of the first zone as those of its own.
+pub(super) fn written_cast(time: Expr, to: DataType, scope: &Scope<'_>) -> Expr {
+    match (scope.type_of(&time), &to) {
+        (Timestamp(unit, Some(first)), Timestamp(_, Some(second)))
+            if first != *second && **second != *UTC && is_on_clocks(&time, scope) =>
+        {
+            convert(convert(time, Timestamp(unit, None)), to)
+        }
+        _ => cast(time, to, scope),
+    }
+}
+
 /// Casts to a timestamp, which is also what `at time zone` does.
-pub(super) fn cast(time: Expr, to: DataType, scope: &Scope<'_>) -> Expr {
+fn cast(time: Expr, to: DataType, scope: &Scope<'_>) -> Expr {
     let in_utc = |time, unit| convert(time, Timestamp(unit, Some(UTC.into())));
     let was_local = matches!(Call::of(&time), Some((Call::Convert(_), [inner])) if matches!(scope.type_of(inner), Timestamp(_, None)));
     match (scope.type_of(&time), &to) {
@@ -102,7 +114,11 @@ pub(super) fn unify(values: &mut [(&mut Expr, &Scope<'_>)]) {
         match (scope.type_of(value), &timestamp) {
             (of, Some(to)) if of == *to => {}
             (of, Some(to)) if of.is_string() || matches!(of, Timestamp(..) | Date32 | Date64) => {
-                **value = cast(std::mem::take(*value), to.clone(), scope)
+                **value = cast(std::mem::take(*value), to.clone(), scope);
+                // Points in time stay such, although their conversion looks like `at time zone`.
+                if on_clocks == 0 && is_on_clocks(value, scope) {
+                    **value = convert(std::mem::take(*value), to.clone());
+                }
             }
             (of @ (Duration(_) | Interval(_)), None) if of != DURATION => {
                 **value = convert(std::mem::take(*value), DURATION)

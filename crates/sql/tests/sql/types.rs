@@ -203,6 +203,10 @@ fn times_keep_their_zones_and_reach_the_year_9999() {
         select extract(hour from t at time zone 'Europe/Berlin') from (select to_timestamp_millis(0) t) => 1
         extract(hour from case when cents = 1300 then sold at time zone 'Europe/Berlin' else sold at time zone 'Asia/Tokyo' end) => 0 17 17
         select extract(hour from t) from (select max(sold) at time zone 'UTC' t from batch union all select max(sold) at time zone 'Asia/Tokyo' from batch) => 23 8
+        max(sold at time zone 'Europe/Berlin' at time zone 'Asia/Tokyo') => 2026-03-02T00:30:00+09:00
+        select t at time zone 'Asia/Tokyo' from (select max(sold) at time zone 'UTC' t from batch) => 2026-03-01T23:30:00+09:00
+        select extract(hour from timestamp '2026-03-01 09:00:00' at time zone 'UTC' at time zone 'Asia/Tokyo') => 18
+        max(coalesce(cast(null as timestamp) at time zone 'UTC', sold) at time zone 'Asia/Tokyo') => 2026-03-02T08:30:00+09:00
         select timestamp '2026-10-25 02:30:00' at time zone 'Europe/Berlin' => 2026-10-25T02:30:00+01:00
         select timestamp '2026-03-29 02:30:00' at time zone 'Europe/Berlin' => 2026-03-29T03:30:00+02:00
         where coalesce(date_trunc('day', sold at time zone 'Europe/Berlin') at time zone 'Europe/Berlin', sold at time zone 'Asia/Tokyo') = '2026-03-01T23:00:00Z' => 1300
