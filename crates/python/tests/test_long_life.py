@@ -140,6 +140,27 @@ def test_an_overloaded_application_stops_gracefully_and_a_changed_one_does_the_r
     assert lines_in(tmp_path / "out")[-1] == "a\t600"
 
 
+def test_a_stop_withdraws_the_first_plan_of_a_topic_that_is_read_from_its_beginning(tmp_path, brokers):
+    topic, is_busy = f"t{uuid.uuid4().hex}", threading.Event()
+    create(brokers, topic)
+    app, channel, words = application("writer")
+    words.flat_map(lambda word: [word] * 400).sink("topic", mp.KafkaSink(brokers, topic))
+    with app.start():
+        channel.push_blocking("a")
+
+    def counting(pause, **options):
+        app = mp.StreamingContext(topic, directory="counting", edition=2, partitions=1, **options)
+        words = app.source("in", mp.KafkaSource(brokers, topic)).map(lambda word: is_busy.set() or time.sleep(pause) or word)
+        words.running_count("counts").sink("out", mp.FileSink("out"))
+        return app.start()
+
+    with counting(0.2, graceful_stop_timeout=15) as running:
+        until("the first batch", is_busy.is_set)
+    assert [raised.doubt for raised in running.doubts()] == ["unfinished_stop"]
+    with counting(0):
+        until("all words", lambda: lines_in(tmp_path / "out")[-1:] == ["a\t400"])
+
+
 def dead_letters_of(tmp_path, build, records, good):
     """Runs each record in a batch of its own, and then replays them all."""
     name = uuid.uuid4().hex

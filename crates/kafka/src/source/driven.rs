@@ -14,7 +14,7 @@ use millpond_connector::{BatchTime, Error, ErrorKind, Result};
 use super::partition::{Content, Partition};
 use super::prefetch::Prefetched;
 use super::running::Running;
-use super::{KafkaSource, queues};
+use super::{KafkaSource, StartingOffsets, queues};
 use crate::position::partition_name;
 
 impl<D: Decode> Source for KafkaSource<D> {
@@ -31,6 +31,11 @@ impl<D: Decode> Source for KafkaSource<D> {
 
     fn replay(&self) -> Replay {
         if self.options.keep_records_in_log { Replay::FromLog } else { Replay::ByPosition }
+    }
+
+    /// A rescale needs the positions of all cluster tasks.
+    fn can_plan_again(&self, _: &Plan, is_first: bool) -> bool {
+        !is_first || self.options.starting == StartingOffsets::Earliest && self.options.task.is_none()
     }
 
     fn division(&self) -> Division {
