@@ -59,6 +59,15 @@ fn add_classes(mut key: &[u8], classes: &mut BTreeSet<String>) {
 }
 
 impl OperatorShared {
+    /// Visits at most `limit` stored keys.
+    fn each_key(&self, limit: u64, mut visit: impl FnMut(&[u8]) -> Result<()>) -> Result<()> {
+        let mut seen = 0;
+        self.shared.database.scan(&self.name, &[], None, |full, _| {
+            seen += 1;
+            visit(full.get(SHARD_BYTES..).unwrap_or_default()).map(|()| seen < limit)
+        })
+    }
+
     /// Refuses a change that gives stored keys other bytes but the same shape, such as a new field in a tagged enum. Later, nothing
     /// tells such a key from a new one.
     pub(crate) fn check_keys(&mut self, stored: Option<&OperatorRecord>, describe: Option<Describe>) -> Result<()> {
@@ -70,12 +79,9 @@ impl OperatorShared {
         let Some(stored) = stored.filter(|stored| stored.keys > 0) else { return Ok(()) };
         let is_noted =
             self.found_by(stored.keys).zip(stored.key_shape.as_ref()).is_some_and(|(note, text)| text.contains(&note));
-        let mut seen = 0;
-        self.shared.database.scan(&self.name, &[], None, |full, _| {
-            let key = full.get(SHARD_BYTES..).unwrap_or_default();
+        self.each_key(if is_noted { SAMPLED_KEYS } else { u64::MAX }, |key| {
             if keys.finds(key) {
-                seen += 1;
-                return Ok(!is_noted || seen < SAMPLED_KEYS);
+                return Ok(());
             }
             let message = format!(
                 "{}: the type of the keys has changed, so this state would not be found again. Keys cannot be migrated: go back, \
@@ -99,18 +105,17 @@ impl OperatorShared {
             stored.map_or(Some(BTreeSet::new()), OperatorRecord::classes).filter(|classes| check(classes).is_ok());
         let (is_known, mut classes) = (noted.is_some(), noted.unwrap_or_default());
         if !is_known {
-            self.shared.database.scan(&self.name, &[], None, |full, _| {
-                add_classes(full.get(SHARD_BYTES..).unwrap_or_default(), &mut classes);
-                Ok::<_, Error>(true)
+            self.each_key(u64::MAX, |key| {
+                add_classes(key, &mut classes);
+                Ok(())
             })?;
             check(&classes).map_err(|error| Error::new(ErrorKind::Mismatch, error.to_string()))?;
         }
-        let (mut seen, mut forms, mut members) = (0, BTreeSet::new(), BTreeSet::new());
+        let (mut forms, mut members) = (BTreeSet::new(), BTreeSet::new());
         if stored.is_some() {
-            self.shared.database.scan(&self.name, &[], None, |full, _| {
-                forms.extend(form_of(full.get(SHARD_BYTES..).unwrap_or_default(), &mut members));
-                seen += 1;
-                Ok::<_, Error>(seen < SAMPLED_KEYS)
+            self.each_key(SAMPLED_KEYS, |key| {
+                forms.extend(form_of(key, &mut members));
+                Ok(())
             })?;
         }
         check(&members).map_err(|error| Error::new(ErrorKind::Mismatch, error.to_string()))?;
@@ -121,10 +126,10 @@ impl OperatorShared {
 
     /// Raises a doubt if the first stored keys have decimals that keep their trailing zeros.
     pub(crate) fn doubt_decimals(&self) -> Result<()> {
-        let (mut seen, mut is_found) = (0, false);
-        self.shared.database.scan(&self.name, &[], None, |full, _| {
-            (seen, is_found) = (seen + 1, self.key_codec.has_decimal(full.get(SHARD_BYTES..).unwrap_or_default()));
-            Ok::<_, Error>(!is_found && seen < SAMPLED_KEYS)
+        let mut is_found = false;
+        self.each_key(SAMPLED_KEYS, |key| {
+            is_found = is_found || self.key_codec.has_decimal(key);
+            Ok(())
         })?;
         let detail = "its state is from a release in which the decimals 10 and 10.0 are two keys, and they stay so";
         Doubts::here().note(Doubt::OLD_DECIMAL_KEYS, is_found.into(), detail);
