@@ -6,6 +6,7 @@ import os
 import subprocess
 import sys
 import tempfile
+from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
 from .facts import Fact, broken
@@ -44,6 +45,8 @@ class Workspace:
                 API_CRATES=" ".join(library["name"] for library in self.documented),
                 API_DIRECTORY=directory,
             )
+            with ThreadPoolExecutor(len(os.sched_getaffinity(0))) as pool:
+                list(pool.map(lambda script: run("bash", str(script)), Path(directory).glob("*.sh")))
             return [json.loads(Path(directory, f"{library['name']}.json").read_bytes()) for library in self.published]
 
     def facts(self, crates: list[Json], released: set[Fact]) -> set[Fact]:

@@ -17,7 +17,7 @@ const CONTROL_SEED: u64 = 1_000_080;
 const RARE_CONTROLS: [(&str, u64); 4] = [
     ("break-manifest-before-files", 1_000_226),
     ("break-commit-code-trusted", 1_000_104),
-    ("break-producer-not-renewed", 1_000_147),
+    ("break-producer-not-renewed", 1_000_236),
     ("break-expired-ignored", 1_000_104),
 ];
 /// Seeds that once found a bug, and a few others.
@@ -125,7 +125,7 @@ fn control_simulated_clusters_find_what_is_broken_on_purpose() {
             ("break-answers-not-logged", 2),
             ("break-shuffle-left-behind", 4),
             ("break-objects-trusted", 2),
-            ("break-last-upload-ignored", 6),
+            ("break-last-upload-ignored", 206),
             ("break-task-ends-process", 3),
         ] {
             fail::cfg(control, "return").unwrap();

@@ -8,6 +8,7 @@ import sys
 import time
 import uuid
 from contextlib import contextmanager
+from glob import glob
 from pathlib import Path
 
 import pytest
@@ -23,6 +24,9 @@ def pytest_configure():
     listed = os.fsdecode(subprocess.check_output([ROOT / "scripts/without-clouds", "env", "--null"]))
     os.environ.clear()
     os.environ.update(entry.split("=", 1) for entry in listed.split("\0") if entry)
+    # Debian's `psql` first starts Perl to choose a version, and the threads of numpy spin when it is imported.
+    os.environ["PATH"] = os.pathsep.join([*sorted(glob("/usr/lib/postgresql/*/bin"))[-1:], os.environ["PATH"]])
+    os.environ["OPENBLAS_NUM_THREADS"] = "1"
 
 
 def until(what, look):
