@@ -278,13 +278,14 @@ fn run_in(directory: &Path, line: &str) {
 }
 
 #[test]
-fn a_log_with_an_old_mtime_is_read_although_it_is_rotated_before_any_listing() {
+fn a_rotated_log_is_read_once_although_mtimes_are_set_back() {
     for operations in [
         &[ReuseName, Touch, Rotate][..],
         &[ReuseName, Touch, Rotate, Rotate],
         &[ReuseName, Touch, Rotate, Compress],
         &[Redirect, Touch, Rotate, Compress],
         &[Rotate, Append, Touch, Rotate],
+        &[Rotate, Append, Touch, RenameDirectory, MoveToNewDisk],
         &[Rotate, Compress, Append, Touch, Rotate, Compress],
     ] {
         let mut world = World::new([false; 3]);

@@ -95,12 +95,16 @@ pub(super) fn recognize<'a>(entries: &'a mut Vec<Entry>, look: Look, around: Sur
     candidates.sort_by_cached_key(|candidate| !displaced.contains_key(&candidate.file.path));
     let mut unlisted: Vec<Candidate> = candidates.extract_if(.., |candidate| !candidate.is_listed).collect();
 
+    // The directory of a missing file may have been renamed to one of these.
+    let new_paths =
+        candidates.iter().map(|candidate| &candidate.file.path).filter(|path| !displaced.contains_key(*path));
+    let new_homes: BTreeSet<PathBuf> = new_paths.filter_map(|path| Some(path.parent()?.into())).collect();
     this.by_identity(&mut candidates, |_, _| true);
     displaced.retain(|_, (number, _)| this.cause(*number).is_some());
     for (path, (_, file)) in &displaced {
         this.around.rotating.entry(path.clone()).or_insert((file.clone(), 0)).1 = this.around.writing.now_ms;
     }
-    unlisted.extend(this.neighbours(candidates.iter().chain(&unlisted)));
+    unlisted.extend(this.neighbours(candidates.iter().chain(&unlisted), &new_homes));
     // An editor's backup gives way to the new version, but a rotated log with unread lines does not.
     this.by_identity(&mut unlisted, |entry, file| entry.rest != Rest::Nothing || entry.file.size != file.size);
     this.by_path(&mut candidates);
@@ -189,7 +193,11 @@ impl Recognition<'_> {
     }
 
     /// Returns the files beside those that are missing, except the known ones.
-    fn neighbours<'c>(&self, known: impl Iterator<Item = &'c Candidate>) -> Vec<Candidate> {
+    fn neighbours<'c>(
+        &self,
+        known: impl Iterator<Item = &'c Candidate>,
+        new_homes: &BTreeSet<PathBuf>,
+    ) -> Vec<Candidate> {
         let sought = self.missing().filter(|(number, entry)| is_sought(self.states[*number], entry));
         let mut directories: BTreeSet<&Path> = sought.filter_map(|(_, entry)| entry.file.path.parent()).collect();
         directories.extend(self.around.rotating.keys().filter_map(|path| path.parent()));
@@ -197,8 +205,7 @@ impl Recognition<'_> {
             return Vec::new();
         };
         let known: HashSet<&Path> = known.map(|candidate| &*candidate.file.path).collect();
-        // The directory may have been renamed too.
-        directories.extend(known.iter().filter_map(|path| path.parent()));
+        directories.extend(known.iter().filter_map(|path| path.parent()).chain(new_homes.iter().map(PathBuf::as_path)));
         let is_unknown = |path: &Path| !known.contains(path) && !self.paths.contains_key(path);
         let mut found: Vec<_> =
             directories.into_iter().flat_map(|directory| files.files_in(directory, is_unknown)).collect();
