@@ -132,7 +132,10 @@ fn total_row() {
         let outputs = three_ways(Doubt::TOTAL_ROW, "in", 1, |way| read::<Cells>(way, Csv::new(), &text));
         assert_eq!(outputs.0, format!("item=tea price=5\nitem={label} price=5\n"));
     }
-    undoubted(read::<Cells>(Way::With, Csv::new(), "item,price\nTotal,5\nTotal Recall,5\n"));
+    undoubted(read::<Cells>(Way::With, Csv::new(), "item,price\nsum,5\nTotal Recall,5\n"));
+    three_ways(Doubt::TOTAL_ROW, "in", 1, |way| {
+        read::<Cells>(way, Csv::new(), "id,item,price\n1,tea,5\n,Subtotal ,5\n2,jam,5\n")
+    });
 }
 
 #[test]

@@ -179,19 +179,14 @@ impl<'l> Table<'l> {
     /// Returns whether a row begins as spreadsheets label their sums.
     #[inline]
     pub(crate) fn is_total(&self, row: &[u8]) -> bool {
-        const LABELS: [&str; 6] = ["total", "totals", "grand total", "sum", "summe", "gesamt"];
-        let row = row.strip_prefix(b"\"").unwrap_or(row);
-        let ends = |rest: &[u8]| {
-            rest.strip_prefix(b":")
-                .unwrap_or(rest)
-                .first()
-                .is_some_and(|byte| [b'"', self.notation.separator].contains(byte))
-        };
-        matches!(row.first().map(u8::to_ascii_lowercase), Some(b't' | b'g' | b's'))
-            && self.width > 1
-            && LABELS.iter().any(|label| {
-                row.get(label.len()..).is_some_and(ends) && row[..label.len()].eq_ignore_ascii_case(label.as_bytes())
-            })
+        const LABELS: [&str; 8] =
+            ["Total", "Gesamt", "Totals", "Grand Total", "Subtotal", "Sum", "Summe", "Gesamtergebnis"];
+        let ends = |byte: &u8| [b'"', self.notation.separator].contains(byte);
+        let row = &row[row.iter().take_while(|byte| ends(byte)).count()..];
+        matches!(row.first(), Some(b'T' | b'G' | b'S')) && self.width > 1 && {
+            let cell = row.split(ends).next().unwrap_or_default().trim_ascii_end();
+            LABELS.iter().any(|label| cell.strip_suffix(b":").unwrap_or(cell).eq_ignore_ascii_case(label.as_bytes()))
+        }
     }
 
     pub(crate) fn row<'a>(&'a mut self, row: &'a [u8]) -> Result<Row<'a>, String> {

@@ -44,7 +44,7 @@ doubts! {
         "A row of CSV equals the header, as in files that were joined, and is left out.",
         both: "Add the files one by one.";
     TOTAL_ROW "total_row": Shown,
-        "The last row of CSV begins with a word such as `Total`, and counts as a record.",
+        "A row of CSV begins with a word such as `Total`, and counts as a record.",
         both: "Delete such rows, or leave them out with a `filter`.";
     UNFILLED_FIELD "unfilled_field": Stops,
         "A field keeps its default, while a column of the CSV file fills no field.",
