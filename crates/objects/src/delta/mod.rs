@@ -24,7 +24,6 @@ use millpond_connector::{Error, ErrorKind, Result};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use serde_json::{Value, json};
-use xxhash_rust::xxh3::xxh3_64;
 
 use self::snapshot::Snapshot;
 use self::upkeep::Upkeep;
@@ -117,19 +116,19 @@ impl DeltaLog {
         plan::plan(self.snapshot.version.map(|_| &self.snapshot.state), &self.definition, shape)
     }
 
-    /// Doubts the columns that the table has lost. It keeps no earlier schemas, so a writer notes a digest of its columns as a
-    /// transaction. Returns that if it is new.
-    fn check_columns(&self, commit: &Commit<'_>) -> Result<Option<(String, u64)>> {
+    /// Doubts the columns that the table has lost. It keeps no earlier schemas, so each column is noted as a transaction. Returns
+    /// the notes that are missing.
+    fn check_columns(&self, commit: &Commit<'_>) -> Result<Vec<(String, u64)>> {
         let (mut columns, state) = (plan::columns(commit.shape)?, &self.snapshot.state);
-        columns.sort();
-        let (id, digest) = (format!("{}/columns", commit.writer), xxh3_64(columns.join("\0").as_bytes()) >> 32);
-        let is_noted = state.transactions.get(&id).is_some_and(|noted| noted["version"] == digest);
-        if !is_noted && commit.is_fence() {
-            return Ok(Some((id, digest)));
+        let note = |column: &String| format!("millpond-column/{column}");
+        let is_noted = |column: &String| state.transactions.contains_key(&note(column));
+        let notes = columns.iter().filter(|column| !is_noted(column)).map(|column| (note(column), 1)).collect();
+        columns.retain(is_noted);
+        if !columns.is_empty() {
+            let present = schema::names(&protocol::check(&state.protocol, &state.metadata)?, &|_| true, "");
+            columns.retain(|column| !present.contains(column));
         }
-        let present = schema::names(&protocol::check(&state.protocol, &state.metadata)?, &|_| true, "");
-        columns.retain(|name| !present.contains(name));
-        commit.doubt_dropped(&columns, &self.doubts).map(|()| None)
+        commit.doubt_dropped(&columns, &self.doubts).map(|()| notes)
     }
 }
 
@@ -188,7 +187,7 @@ impl Log for DeltaLog {
         all.extend(changes);
         let txn = |(id, version)| json!({"txn": {"appId": id, "version": version, "lastUpdated": now_ms()}});
         all.extend(commit.marks.named(commit.writer).map(txn));
-        all.extend(self.check_columns(commit)?.map(txn));
+        all.extend(self.check_columns(commit)?.into_iter().map(txn));
         for file in commit.files {
             all.push(actions::add(file, &actions::partition_values(&layout, &file.partition).collect(), true));
         }
