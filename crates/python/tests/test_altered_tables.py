@@ -216,6 +216,24 @@ def test_a_source_copies_again_after_a_migration_that_was_undone_in_its_downtime
     await_row(shop, tmp_path, table, {"id": 2, "v": -1})
 
 
+SWAP = "ALTER TABLE @ RENAME a TO c; ALTER TABLE @ RENAME b TO a; ALTER TABLE @ RENAME c TO b"
+MIGRATIONS = {
+    "redone": (["ALTER TABLE @ ADD w int", "UPDATE @ SET w = 5", "ALTER TABLE @ DROP w, ADD w int"], {"w": None}),
+    "amended": (["ALTER TABLE @ ADD w int", "UPDATE @ SET w = -1", "ALTER TABLE @ ALTER w TYPE oid"], {"w": 2**32 - 1}),
+    "swapped": ([SWAP, "UPDATE @ SET a = 7", SWAP], {"b": 7}),
+}
+
+
+@pytest.mark.parametrize("table", MIGRATIONS)
+def test_a_source_follows_a_chain_of_migrations_in_its_downtime(table, shop, tmp_path):
+    (steps, changes), row = MIGRATIONS[table], {"id": 1, "a": 2, "b": 3}
+    psql(shop, f"CREATE TABLE {table} (id int PRIMARY KEY, a int, b int); INSERT INTO {table} VALUES (1, 2, 3)")
+    await_row(shop, tmp_path, table, row)
+    for sql in steps:
+        psql(shop, sql.replace("@", table))
+    await_row(shop, tmp_path, table, row | changes)
+
+
 class Delta:
     def __init__(self, directory):
         self.path = directory / "table"
@@ -329,8 +347,9 @@ def test_delta_gets_a_dropped_column_again_only_if_that_is_allowed(is_live, tmp_
         lake.replace_column("long", "other")
         if is_live:
             channel.push_blocking((2, 6))
-    with pytest.raises(mp.Error, match="doubt dropped_column at `out:v`"), app.start():
-        pass
+    for program in app, writing(tmp_path, lake.sink({"id": int, "v": int, "more": int}))[0]:
+        with pytest.raises(mp.Error, match="doubt dropped_column at `out:v`"), program.start():
+            pass
     assert lake.count() == 1
     app.allow("dropped_column", "out:v")
     with app.start():

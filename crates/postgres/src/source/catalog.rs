@@ -353,10 +353,15 @@ impl Table {
 
     /// Returns whether the log shows a change of columns that is gone from the catalog, so that no survey may have seen it.
     pub(super) fn was_undone(&self, before: &[Column], logged: &[Column], present: &[Column]) -> bool {
-        before.iter().chain(logged).filter(|column| !self.skipped.contains(&column.name)).any(|column| {
-            let type_in = |all: &[Column]| all.iter().find(|one| one.name == column.name).map(|one| one.type_id);
-            type_in(before) == type_in(present) && type_in(before) != type_in(logged)
-        })
+        let [was, then, is] =
+            [before, logged, present].map(|all| Vec::from_iter(all.iter().map(|column| &column.name)));
+        let were_swapped = !self.is_partitioned && is.starts_with(&was) && !then.starts_with(&was);
+        were_swapped
+            || before.iter().chain(logged).filter(|column| !self.skipped.contains(&column.name)).any(|column| {
+                let type_in = |all: &[Column]| all.iter().find(|one| one.name == column.name).map(|one| one.type_id);
+                let [was, then, is] = [before, logged, present].map(type_in);
+                then != is && (was == is || was.is_none())
+            })
     }
 
     /// Returns the SQL condition that the name of a column is not skipped.

@@ -22,6 +22,8 @@ pub(super) struct Findings {
     facts: Vec<Fact>,
     /// The highest number of a column that may have been added with a value for the existing rows.
     last_filled: i16,
+    /// The numbers of dropped columns that others follow, each with the transaction that has dropped it.
+    dropped: Vec<(i16, u32)>,
 }
 
 struct Origin {
@@ -83,6 +85,8 @@ impl Findings {
         let Some(old) = &seen.values else { return false };
         [true, false].into_iter().all(|with_types| digest(&self.facts, old, with_types) != old.facts)
             || self.last_filled > old.last_column
+            // It has come and gone since, and may have left its name to another.
+            || self.dropped.iter().any(|(column, xid)| *column > old.last_column && is_not_after(seen.xid, *xid))
     }
 }
 
@@ -131,6 +135,11 @@ impl Server<'_> {
              (SELECT max(attnum) FROM pg_attribute WHERE attrelid = {id} AND attgenerated <> '') FROM {columns}"
         );
         let row = self.query_one(WHAT, &sql)?;
+        let sql = format!(
+            "SELECT attnum, xmin::text::oid FROM pg_attribute WHERE attrelid = {id} AND attisdropped AND \
+             attnum < (SELECT max(attnum) FROM {columns})"
+        );
+        let dropped = self.query(WHAT, &sql)?.iter().map(|row| (row.get(0), row.get(1))).collect();
         let entries = self.entries(id)?;
         self.session.execute(WHAT, "COMMIT")?;
         let mut values = Values {
@@ -143,7 +152,7 @@ impl Server<'_> {
         };
         values.facts = digest(&facts, &values, true);
         let survey = Survey { entries, xid: row.get(3), parts, values: Some(values) };
-        Ok(Findings { survey, origins, facts, last_filled: row.get(2) })
+        Ok(Findings { survey, origins, facts, last_filled: row.get(2), dropped })
     }
 
     pub(super) fn judge(&self, table: &Table, seen: &Survey, found: &Findings) -> Result<Verdict> {

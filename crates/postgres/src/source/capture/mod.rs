@@ -208,7 +208,7 @@ impl Capture<'_> {
         if !table.are_alike(&columns, &self.group.position.tables[at].columns) {
             let present = self.server.present_layout(table)?.columns;
             if table.was_undone(&self.group.position.tables[at].columns, &columns, &present) {
-                self.rewritten(at, "a column was altered, and changed back", true)?;
+                self.rewritten(at, "a column was altered twice", true)?;
             }
             self.check()?;
             let text = self.server.schema_change(table, &self.group.position.tables[at].columns, &columns)?;
