@@ -50,6 +50,8 @@ CELLS = {
     "float or boolean": (float | bool, COMMA, {"1.250": 1250.0, "yes": True}),
     "date or word": (date | Literal["open"], {"date_order": "day_first"}, {"04/03/2026": DAY, "open": "open"}),
     "time or word": (datetime | Literal["open"], {}, {"1701011200000": BAD, "2026-03-04 12.30": BAD}),
+    "underscores": (Decimal, {}, {"1_0": BAD}),
+    "underscores or word": (Decimal | Literal["N_A"], {}, {"1_0": BAD, "N_A": "N_A"}),
     "new type": (Annotated[Price, "EUR"], COMMA, {"1.250": 1250.0}),
     "enum": (Pack, COMMA, {"1.000": Pack.THOUSAND, "1": Pack.ONE}),
     "literal": (Literal[1, 1000], COMMA, {"1.000": 1000}),
@@ -94,6 +96,21 @@ def test_the_classes_of_libraries_get_the_same_cells(folder, library, case):
     else:
         record_type = msgspec.defstruct(name, [("id", int), ("value", annotation)])
     assert column(folder, record_type, cells, **options) == cells, folder.errors
+
+
+LENIENT = {
+    "clock": (time, {"9.15": BAD, "930": BAD, "09:30": time(9, 30)}),
+    "moment": (datetime | Literal["NA"], {"202603041230": BAD, "46085": BAD, "NA": "NA"}),
+    "day": (date | str, {"0": BAD, "open": "open", "2026-03-04": DAY}),
+    "text": (str | date, {"0": "0"}),
+    "count": (int | Literal["NA"], {"1_0": BAD, "true": BAD, "10": 10}),
+}
+
+
+@pytest.mark.parametrize("case", LENIENT)
+def test_pydantic_converts_no_cell_unchecked(folder, case):
+    annotation, cells = LENIENT[case]
+    assert column(folder, pydantic.create_model(f"lenient_{case}", id=int, value=annotation), cells) == cells, folder.errors
 
 
 def test_the_values_of_a_dict_obey_the_settings(folder):

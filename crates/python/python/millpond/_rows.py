@@ -8,7 +8,7 @@ from datetime import date, datetime, time
 from decimal import Decimal
 from typing import Annotated, Any, NamedTuple
 
-from millpond import _codec, _libraries, _millpond, _parse, _releases, _types
+from millpond import _codec, _doubts, _libraries, _millpond, _parse, _releases, _types
 from millpond.errors import _Malformed
 
 _KINDS: dict[Any, str] = {
@@ -22,6 +22,7 @@ _ISO_TIME = re.compile(f"T?{_CLOCK}")
 _ISO_DATE = re.compile(rf"\d{{4}}-?(\d\d-?\d\d|W\d\d(-?\d)?)([Tt _]{_CLOCK})?")
 # pydantic reads seconds and milliseconds since 1970. Other lengths are more likely digits of a date.
 _EPOCH = re.compile(r"(\d{9,10}|\d{13})(\.\d+)?")
+_DIGITS = re.compile(r"[+-]?\d[\d_]*(\.[\d_]*)?")
 # For the readings of a cell as a number and as a date: what they become, and texts that such a field takes.
 _READINGS: list[tuple[Any, list[str]]] = [((int, float, Decimal), ["1"]), (date, ["2000-01-01", "2000-01-01T00:00:00"])]
 
@@ -40,6 +41,8 @@ class Field(NamedTuple):
     is_derived: bool = False
     has_hook: bool = False
     """Whether a validator gets the cell before its type does."""
+    first_of_text: type | None = None
+    """The first type of a union that is a text, a date or a time."""
 
 
 def options_of(annotation: Any) -> list[Any]:
@@ -55,7 +58,9 @@ def _field(name: str, annotation: Any, has_default: bool = False) -> Field:
     kinds = {_KINDS.get(typing.get_origin(one) or one, "other") for one in options if one is not type(None)}
     kind = min(kinds) if len(kinds) == 1 else "number" if kinds <= {"int", "float", "number"} else "other"
     check = _parse.Parser(annotation).parse if kind == "other" or len(kinds) > 1 else None
-    return Field(name, "day" if kind == "date" and datetime not in options else kind, type(None) in options, has_default, check)
+    kind = "day" if kind == "date" and datetime not in options else kind
+    first = next((one for one in options if one in (str, date, datetime, time)), None)
+    return Field(name, kind, type(None) in options, has_default, check, first_of_text=first)
 
 
 def columns_of(cls: Any) -> dict[str, str]:
@@ -116,7 +121,7 @@ class Parser(_parse.Parser):
         self._named: dict[str, Field] = {}
         self._parts: list[Field] = []
         self._is_list = cls in (list, tuple)
-        self._takes_epoch = _libraries.library_of(cls) == "pydantic"
+        self._is_pydantic = _libraries.library_of(cls) == "pydantic"
         if _types.is_record(cls) or _types.is_typed_dict(cls):
             self._named = {field.name: field for field in _fields(annotation)}
         elif self._is_list or cls in _parse.MAPS:
@@ -141,11 +146,28 @@ class Parser(_parse.Parser):
         if type(cell) is not str or field.kind == "text":
             return cell
         if field.check is not None:
-            cell, made = self._tried(field, cell)
-            return self._strict(field, cell, isinstance(made, time)) if isinstance(made, date | time) else cell
+            return self._checked(field, cell)
         if field.kind in ("date", "day"):
             return self._strict(field, cell, False)
         return int(cell) if field.kind == "int" and cell.lstrip("+-").isdecimal() else cell
+
+    def _checked(self, field: Field, text: str) -> Any:
+        value, made = self._tried(field, text)
+        if isinstance(made, date | time):
+            return self._strict(field, value, isinstance(made, time))
+        if field.has_hook or _millpond.rules_of_batch() < _releases.THIRD:
+            return value
+        # pydantic converts what no other parser would: digits to a time, and `true` to a number.
+        may_convert = self._is_pydantic and (made is None or made == text)
+        if not _DIGITS.fullmatch(text):
+            return text if may_convert and type(value) is bool else value
+        if may_convert and field.first_of_text in (date, datetime, time):
+            return self._strict(field, text, field.first_of_text is time)
+        if "_" in text and (isinstance(made, Decimal) or (may_convert and made is None)) and field.kind == "other":
+            if _doubts.is_prevented("underscored_number"):
+                raise ValueError(f"column `{field.name}` has `{text:.100}`: a number has no underscores")
+            _doubts.raise_("underscored_number", f"a number in column `{field.name}` has underscores")
+        return value
 
     def _tried(self, field: Field, text: str) -> tuple[Any, Any]:
         """Returns a text, or else its JSON, with what the field makes of that. This is None if it fits neither."""
@@ -174,7 +196,7 @@ class Parser(_parse.Parser):
             return text
         if is_iso:
             return f"{text[:4]}-{text[4:6]}-{text[6:]}"
-        if self._takes_epoch and not is_time and _EPOCH.fullmatch(str(text)):
+        if self._is_pydantic and not is_time and _EPOCH.fullmatch(str(text)):
             return text
         advice = "Read it as str" if is_time else "Set `date_format`"
         raise ValueError(f"column `{field.name}` has `{text!s:.100}`: it is no date or time of a known form. {advice}")
