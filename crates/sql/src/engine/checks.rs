@@ -77,6 +77,7 @@ fn parse(
     ast::visit_expressions(&**parsed, visit).break_value().map_or(Ok(()), Err)?;
     let mut written = using::Written::default();
     if Dialect::of(state.config()) > Dialect::Stored {
+        super::grammar::mend(parsed)?;
         written = using::prepare(parsed, state.aggregate_functions().keys().cloned().collect());
         syntax::prepare(parsed);
         if has_twins {

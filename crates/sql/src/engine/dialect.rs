@@ -17,7 +17,7 @@ pub(crate) enum Dialect {
     Typed,
     /// A difference of unsigned numbers can be negative.
     SignedDifferences,
-    /// A `u64` stays an integer.
+    /// A `u64` stays an integer, and arithmetic on integers and constants rounds only once.
     Integers,
 }
 

@@ -11,7 +11,9 @@ pub(crate) mod checks;
 mod coercion;
 mod decimal;
 mod dialect;
+mod fractions;
 mod functions;
+mod grammar;
 pub(crate) mod guards;
 mod in_order;
 mod json;
@@ -115,6 +117,9 @@ pub(crate) fn session(config: SessionConfig, environment: Arc<RuntimeEnv>) -> Se
         // The last rule is DataFusion's own coercion.
         analyzer.insert(analyzer.len() - 1, Arc::new(stored::CastStored));
         analyzer.insert(analyzer.len() - 1, Arc::new(coercion::ChooseTypes(dialect)));
+        if dialect == Dialect::Integers {
+            analyzer.push(Arc::new(fractions::RoundOnce));
+        }
         state = state
             .with_type_planner(Arc::new(syntax::Planner))
             .with_analyzer_rules(analyzer)

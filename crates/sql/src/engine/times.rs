@@ -86,6 +86,17 @@ fn is_on_clocks(time: &Expr, scope: &Scope<'_>) -> bool {
     }
 }
 
+/// Returns a local time in the form that `at time zone` gives to a point in time.
+pub(super) fn on_clocks(local: Expr, zoned: DataType) -> Expr {
+    convert(convert(local, zoned.clone()), zoned)
+}
+
+/// Returns whether a `date_bin` asks for the days of a zone. DataFusion would count those of UTC.
+pub(super) fn bins_local_days(size: &Expr, time: &Expr, origin: &[Expr], scope: &Scope<'_>) -> bool {
+    let is_local = |origin| matches!(scope.type_of(origin), Timestamp(_, None) | Date32);
+    has_whole_days(size) && is_on_clocks(time, scope) && origin.iter().all(is_local)
+}
+
 fn has_part(whole: &Expr, test: impl Fn(&Expr) -> bool) -> bool {
     let search =
         whole.apply_children(|part| Ok(if test(part) { TreeNodeRecursion::Stop } else { TreeNodeRecursion::Continue }));
@@ -128,17 +139,16 @@ pub(super) fn unify(values: &mut [(&mut Expr, &Scope<'_>)]) {
     }
 }
 
+fn has_whole_days(step: &Expr) -> bool {
+    match (step, Call::of(step)) {
+        (Expr::Literal(ScalarValue::IntervalMonthDayNano(Some(step)), _), _) => step.nanoseconds % (1000 * DAY_US) == 0,
+        (_, Some((Call::Repeated, [step, _]))) => has_whole_days(step),
+        _ => false,
+    }
+}
+
 /// Makes a date a timestamp if what is added to it may be a part of a day, which Arrow would drop.
 pub(super) fn widen_date(date: &mut Expr, step: &Expr, scope: &Scope<'_>) {
-    fn has_whole_days(step: &Expr) -> bool {
-        match (step, Call::of(step)) {
-            (Expr::Literal(ScalarValue::IntervalMonthDayNano(Some(step)), _), _) => {
-                step.nanoseconds % (1000 * DAY_US) == 0
-            }
-            (_, Some((Call::Repeated, [step, _]))) => has_whole_days(step),
-            _ => false,
-        }
-    }
     if matches!((scope.type_of(date), scope.type_of(step)), (Date32, Interval(_) | Duration(_)))
         && !has_whole_days(step)
     {

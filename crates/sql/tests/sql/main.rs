@@ -10,6 +10,7 @@ mod data_sets;
 mod directories;
 mod files;
 mod generated;
+mod grammar;
 mod json;
 mod nexmark;
 mod programs;

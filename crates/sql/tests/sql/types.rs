@@ -76,7 +76,7 @@ fn run<U: DeserializeOwned + Send + 'static>(sql: &str) -> millpond::Result<Vec<
 
 /// Each line has a query with one column, or an expression, then `=>` and the sorted values, or `!` and a part of the error.
 #[track_caller]
-fn check(cases: &str) {
+pub(crate) fn check(cases: &str) {
     let mut wrong = Vec::new();
     for (sql, expected) in cases.lines().map(|line| line.trim().split_once(" => ").unwrap()) {
         let sql = match sql.to_lowercase().split(' ').next() {

@@ -1,0 +1,100 @@
+//! Mends what DataFusion reads otherwise than standard SQL, or not at all.
+
+use std::ops::ControlFlow;
+
+use datafusion::common::plan_err;
+use datafusion::error::{DataFusionError, Result};
+use datafusion::sql::sqlparser::ast::{
+    BinaryOperator, Expr, Fetch, LimitClause, Query, Statement, Value, ValueWithSpan, VisitMut, VisitorMut,
+};
+
+use super::syntax::take;
+
+pub(super) fn mend(statement: &mut Statement) -> Result<()> {
+    statement.visit(&mut Standard).break_value().map_or(Ok(()), Err)
+}
+
+struct Standard;
+
+impl VisitorMut for Standard {
+    type Break = DataFusionError;
+
+    /// Turns `fetch first` into `limit`.
+    fn post_visit_query(&mut self, query: &mut Query) -> ControlFlow<Self::Break> {
+        let none = LimitClause::LimitOffset { limit: None, offset: None, limit_by: Vec::new() };
+        if let Some(Fetch { with_ties: false, percent: false, quantity }) = &mut query.fetch
+            && let LimitClause::LimitOffset { limit: limit @ None, .. } = query.limit_clause.get_or_insert(none)
+        {
+            *limit = Some(quantity.take().unwrap_or_else(one));
+            query.fetch = None;
+        }
+        ControlFlow::Continue(())
+    }
+
+    fn post_visit_expr(&mut self, expression: &mut Expr) -> ControlFlow<Self::Break> {
+        match expression {
+            Expr::SimilarTo { pattern, .. } => match regex_of(pattern) {
+                Ok(regex) => **pattern = Expr::value(Value::SingleQuotedString(regex)),
+                Err(error) => return ControlFlow::Break(error),
+            },
+            // It changes nothing there, and a view would need an order for it.
+            Expr::Exists { subquery, .. } => {
+                let first = LimitClause::LimitOffset { limit: Some(one()), offset: None, limit_by: Vec::new() };
+                subquery.limit_clause.take_if(|limit| *limit == first);
+            }
+            _ => regroup(expression),
+        }
+        ControlFlow::Continue(())
+    }
+}
+
+fn one() -> Expr {
+    Expr::value(Value::Number("1".into(), false))
+}
+
+/// The parser takes `a is distinct from b and c` for `a is distinct from (b and c)`. This lifts an `and` or an `or` above an operator that
+/// binds more tightly. Parentheses are nodes of their own, and keep it in place.
+fn regroup(whole: &mut Expr) {
+    let tightness = |expression: &Expr| match expression {
+        Expr::BinaryOp { op: BinaryOperator::Or, .. } => 0,
+        Expr::BinaryOp { op: BinaryOperator::And, .. } => 1,
+        _ => 2,
+    };
+    let own = tightness(whole);
+    if let Expr::IsDistinctFrom(_, last)
+    | Expr::IsNotDistinctFrom(_, last)
+    | Expr::UnaryOp { expr: last, .. }
+    | Expr::BinaryOp { right: last, .. } = whole
+        && tightness(last) < own
+        && let Expr::BinaryOp { left, op, right } = take(last)
+    {
+        *last = left;
+        regroup(whole);
+        *whole = Expr::BinaryOp { left: Box::new(take(whole)), op, right };
+    }
+}
+
+/// Translates the pattern of `similar to`, which DataFusion searches for as a regular expression.
+fn regex_of(pattern: &Expr) -> Result<String> {
+    let Expr::Value(ValueWithSpan { value: Value::SingleQuotedString(pattern), .. }) = pattern else {
+        return plan_err!("`similar to` needs a constant pattern. Use `like`, or `~` for a regular expression");
+    };
+    let (mut regex, mut letters, mut brackets) = (String::new(), pattern.chars().peekable(), 0_usize);
+    while let Some(letter) = letters.next() {
+        brackets = (brackets + usize::from(letter == '[')).saturating_sub(usize::from(letter == ']'));
+        match (letter, letters.peek()) {
+            ('\\', _) => regex.extend([letter].into_iter().chain(letters.next())),
+            _ if brackets > 0 => regex.push(letter),
+            ('^', _) | ('$', None) | ('.', Some('*' | '+')) => {
+                return plan_err!(
+                    "`similar to` takes the `{letter}` in '{pattern}' for text. Write `\\{letter}`, or use `~` for a regular expression"
+                );
+            }
+            ('%', _) => regex.push_str(".*"),
+            ('_', _) => regex.push('.'),
+            ('.' | '$', _) => regex.extend(['\\', letter]),
+            _ => regex.push(letter),
+        }
+    }
+    Ok(format!("(?s)^(?:{regex})$"))
+}
