@@ -101,8 +101,10 @@ def test_the_classes_of_libraries_get_the_same_cells(folder, library, case):
 LENIENT = {
     "clock": (time, {"9.15": BAD, "930": BAD, "09:30": time(9, 30)}),
     "moment": (datetime | Literal["NA"], {"202603041230": BAD, "46085": BAD, "NA": "NA"}),
-    "day": (date | str, {"0": BAD, "open": "open", "2026-03-04": DAY}),
+    "day": (date | str, {"0": BAD, "46085": "46085", "open": "open", "2026-03-04": DAY}),
     "text": (str | date, {"0": "0"}),
+    "declared": (date | Literal["5"], {"5": "5"}),
+    "any": (pydantic.JsonValue, {"true": True, "1_0": "1_0"}),
     "count": (int | Literal["NA"], {"1_0": BAD, "true": BAD, "10": 10}),
 }
 

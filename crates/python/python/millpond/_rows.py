@@ -2,7 +2,11 @@
 
 import contextlib
 import dataclasses
+import functools
+import json
+import operator
 import re
+import sys
 import typing
 from datetime import date, datetime, time
 from decimal import Decimal
@@ -16,13 +20,13 @@ _KINDS: dict[Any, str] = {
     **dict.fromkeys([date, datetime], "date"),
     **{int: "int", float: "float", bool: "bool", Decimal: "number"},
 }
+_PLAIN = (str, int, float, bool, Decimal, date, datetime, time, type(None))
 _TRUTHS = dict.fromkeys(["true", "t", "yes", "y"], "true") | dict.fromkeys(["false", "f", "no", "n"], "false")
 _CLOCK = r"\d\d(:?\d\d(:?\d\d([.,]\d+)?)?)? ?([Zz]|[+-]\d\d(:?\d\d){0,2})?(\[.+\])?"
 _ISO_TIME = re.compile(f"T?{_CLOCK}")
 _ISO_DATE = re.compile(rf"\d{{4}}-?(\d\d-?\d\d|W\d\d(-?\d)?)([Tt _]{_CLOCK})?")
 # pydantic reads seconds and milliseconds since 1970. Other lengths are more likely digits of a date.
 _EPOCH = re.compile(r"(\d{9,10}|\d{13})(\.\d+)?")
-_DIGITS = re.compile(r"[+-]?\d[\d_]*(\.[\d_]*)?")
 # For the readings of a cell as a number and as a date: what they become, and texts that such a field takes.
 _READINGS: list[tuple[Any, list[str]]] = [((int, float, Decimal), ["1"]), (date, ["2000-01-01", "2000-01-01T00:00:00"])]
 
@@ -41,8 +45,8 @@ class Field(NamedTuple):
     is_derived: bool = False
     has_hook: bool = False
     """Whether a validator gets the cell before its type does."""
-    first_of_text: type | None = None
-    """The first type of a union that is a text, a date or a time."""
+    plain_options: tuple[Any, ...] = ()
+    """Its types, if none of them has parts or code of the program."""
 
 
 def options_of(annotation: Any) -> list[Any]:
@@ -59,8 +63,8 @@ def _field(name: str, annotation: Any, has_default: bool = False) -> Field:
     kind = min(kinds) if len(kinds) == 1 else "number" if kinds <= {"int", "float", "number"} else "other"
     check = _parse.Parser(annotation).parse if kind == "other" or len(kinds) > 1 else None
     kind = "day" if kind == "date" and datetime not in options else kind
-    first = next((one for one in options if one in (str, date, datetime, time)), None)
-    return Field(name, kind, type(None) in options, has_default, check, first_of_text=first)
+    is_plain = all(one in _PLAIN or typing.get_origin(one) is typing.Literal for one in options)
+    return Field(name, kind, type(None) in options, has_default, check, plain_options=tuple(options) if is_plain else ())
 
 
 def columns_of(cls: Any) -> dict[str, str]:
@@ -128,6 +132,11 @@ class Parser(_parse.Parser):
             self._parts = [_field("", one) for one in (arguments if self._is_list else arguments[1:]) or [str] if one is not ...]
         else:
             raise TypeError(f"a row of CSV can be a class with annotations, a dict, a tuple or a list, but not {annotation!r}")
+        self._converters: dict[str, _parse.Parse] = {
+            name: sys.modules["pydantic"].TypeAdapter(functools.reduce(operator.or_, field.plain_options)).validate_json
+            for name, field in self._named.items()
+            if self._is_pydantic and field.check and field.plain_options
+        }
 
     def arguments(self) -> dict[str, Any]:
         return {"fields": list(self._named.values()), "parts": self._parts, "is_list": self._is_list}
@@ -153,17 +162,15 @@ class Parser(_parse.Parser):
 
     def _checked(self, field: Field, text: str) -> Any:
         value, made = self._tried(field, text)
+        is_judged = not field.has_hook and _millpond.rules_of_batch() >= _releases.THIRD
+        # pydantic converts what no other parser would: digits to a time, and `true` to a number.
+        if is_judged and field.name in self._converters and made in (None, text):
+            with contextlib.suppress(ValueError):
+                made = self._converters[field.name](json.dumps(value, default=str))
+            value = text if type(value) is bool else value
         if isinstance(made, date | time):
             return self._strict(field, value, isinstance(made, time))
-        if field.has_hook or _millpond.rules_of_batch() < _releases.THIRD:
-            return value
-        # pydantic converts what no other parser would: digits to a time, and `true` to a number.
-        may_convert = self._is_pydantic and (made is None or made == text)
-        if not _DIGITS.fullmatch(text):
-            return text if may_convert and type(value) is bool else value
-        if may_convert and field.first_of_text in (date, datetime, time):
-            return self._strict(field, text, field.first_of_text is time)
-        if "_" in text and (isinstance(made, Decimal) or (may_convert and made is None)) and field.kind == "other":
+        if is_judged and "_" in text and type(made) in (int, float, Decimal) and field.kind == "other":
             if _doubts.is_prevented("underscored_number"):
                 raise ValueError(f"column `{field.name}` has `{text:.100}`: a number has no underscores")
             _doubts.raise_("underscored_number", f"a number in column `{field.name}` has underscores")
