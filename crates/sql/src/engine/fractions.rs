@@ -40,14 +40,16 @@ fn rounded_once(number: &Expr, scope: &Scope<'_>) -> Option<Expr> {
 
 /// Returns a float as a whole number and a constant that divides it.
 fn fraction(number: &Expr, scope: &Scope<'_>) -> Option<(Expr, f64)> {
+    let is_whole = |number| scope.type_of(number).is_integer() || scope.type_of(number).is_null();
     let (above, below) = match number {
+        Expr::Literal(ScalarValue::Float64(None), _) => (number.clone(), 1.0),
         Expr::Literal(ScalarValue::Float64(Some(value)), _) => {
             let below = 10_f64.powi(value.to_string().split_once('.').map_or(0, |(_, places)| places.len() as i32));
-            (lit(Some((value * below).round()).filter(|above| above.abs() < LARGEST)?), below)
+            let above = Some((value * below).round()).filter(|above| above.abs() < LARGEST && below < LARGEST)?;
+            let shared = divisor(above.abs(), below);
+            (lit(above / shared), below / shared)
         }
-        Expr::Cast(cast) if *cast.field.data_type() == Float64 && scope.type_of(&cast.expr).is_integer() => {
-            (number.clone(), 1.0)
-        }
+        Expr::Cast(cast) if *cast.field.data_type() == Float64 && is_whole(&cast.expr) => (number.clone(), 1.0),
         Expr::Negative(operand) => fraction(operand, scope).map(|(above, below)| (-above, below))?,
         Expr::BinaryExpr(BinaryExpr { left, op, right }) if op.is_numerical_operators() => {
             let ((a, b), (c, d)) = (fraction(left, scope)?, fraction(right, scope)?);
@@ -88,9 +90,14 @@ fn constant(number: &Expr) -> Option<f64> {
     }
 }
 
-/// Returns a multiple of two denominators.
+/// Returns the greatest common divisor.
+fn divisor(one: f64, other: f64) -> f64 {
+    if other > 0.0 { divisor(other, one % other) } else { one }
+}
+
+/// Returns the least common multiple.
 fn common(one: f64, other: f64) -> f64 {
-    if one.max(other) % one.min(other) == 0.0 { one.max(other) } else { one * other }
+    one / divisor(one, other) * other
 }
 
 fn times(number: Expr, factor: f64) -> Expr {

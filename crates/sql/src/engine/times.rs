@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use datafusion::arrow::array::{ArrayRef, AsArray, DurationMicrosecondArray, IntervalMonthDayNanoArray};
+use datafusion::arrow::compute::kernels::cast_utils::parse_interval_month_day_nano;
 use datafusion::arrow::compute::kernels::numeric;
 use datafusion::arrow::compute::try_binary;
 use datafusion::arrow::datatypes::DataType::{self, Date32, Date64, Duration, Interval, Timestamp};
@@ -17,6 +18,7 @@ use datafusion::error::Result;
 use datafusion::logical_expr::{ColumnarValue, Expr, ScalarFunctionArgs, ScalarUDF, ScalarUDFImpl, Signature, lit};
 
 use super::calls::{Call, convert};
+use super::functions::text_of;
 use super::scope::Scope;
 use super::types::{self, DURATION, LOCAL, UTC};
 
@@ -93,8 +95,14 @@ pub(super) fn on_clocks(local: Expr, zoned: DataType) -> Expr {
 
 /// Returns whether a `date_bin` asks for the days of a zone. DataFusion would count those of UTC.
 pub(super) fn bins_local_days(size: &Expr, time: &Expr, origin: &[Expr], scope: &Scope<'_>) -> bool {
-    let is_local = |origin| matches!(scope.type_of(origin), Timestamp(_, None) | Date32);
-    has_whole_days(size) && is_on_clocks(time, scope) && origin.iter().all(is_local)
+    let is_local = |origin| match text_of(origin) {
+        // No offset follows the date.
+        Some(text) => text.bytes().skip(11).all(|byte| byte.is_ascii_digit() || b":.".contains(&byte)),
+        None => matches!(scope.type_of(origin), Timestamp(_, None) | Date32),
+    };
+    let written = text_of(size).and_then(|text| parse_interval_month_day_nano(text).ok());
+    let size = written.map_or_else(|| size.clone(), |size| lit(ScalarValue::IntervalMonthDayNano(Some(size))));
+    has_whole_days(&size) && is_on_clocks(time, scope) && origin.iter().all(is_local)
 }
 
 fn has_part(whole: &Expr, test: impl Fn(&Expr) -> bool) -> bool {

@@ -27,7 +27,7 @@ pub(super) fn session_for(plan: &LogicalPlan, session: SessionState) -> SessionS
     let Ok((dialect, true)) = Dialect::Typed.best_for(plan) else { return session };
     Doubts::here().at(PLACE).note(Doubt::DECIMAL_QUOTIENT, 1, "a quotient of integers has a fraction");
     let other = engine::session(engine::config_of(dialect), session.runtime_env().clone()).state();
-    // The program may have added rules.
+    // Later rules stay: the one that rounds once, and those that the program has added.
     let own = session.analyzer().rules.iter().skip(other.analyzer().rules.len());
     let rules = other.analyzer().rules.iter().chain(own).cloned().collect();
     SessionStateBuilder::new_from_existing(session).with_analyzer_rules(rules).build()

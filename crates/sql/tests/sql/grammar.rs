@@ -42,6 +42,7 @@ fn fetch_first_is_a_limit_and_exists_needs_none() {
 fn date_bin_counts_the_days_of_a_zone() {
     check(
         "max(cast(date_bin(interval '1 day', sold at time zone 'Europe/Berlin') as date)) => 2026-03-02
+        max(cast(date_bin('1 day', sold at time zone 'Europe/Berlin', '2020-07-01') as timestamp)) => 2026-03-02T00:00:00
         max(cast(date_bin(interval '1 month', sold at time zone 'Asia/Tokyo') as timestamp)) => 2026-03-01T00:00:00
         max(date_bin(interval '7 days', sold at time zone 'Europe/Berlin', timestamp '2025-07-07')) => 2026-03-02T00:00:00+01:00",
     );
@@ -57,6 +58,8 @@ fn in_the_edition_a_share_of_whole_cents_is_rounded_once() {
             floor(cents / 1.1) => 1000.0 1090.0 1181.0
             ceil(refund * case shop when 'a' then 0.07 else 0.1 end) => 0.0 400.0 7.0
             max(round(tip * 1005 / 1000.0, 2)) => 1.01
+            max(ceil(refund * case when refund = 100 then 0.07 else null end)) => 7.0
+            max(floor(tip * 1000000001 * 1024 * 0.0009765625)) => 1000000001.0
             sum(tip) * 0.1 + 0.2 => 0.3
             select count(*) from (select tip * 1999 * 0.01 f, price from batch) where f = price + 10.49 => 1
             max(cents * 0.5 / refund) => inf",
