@@ -19,8 +19,8 @@ use datafusion::optimizer::AnalyzerRule;
 use datafusion::optimizer::analyzer::type_coercion::TypeCoercionRewriter;
 
 use super::calls::Call;
-use super::functions::{aggregate, exact_cast, function, text_of};
-use super::scope::{self, Scope};
+use super::functions::{aggregate, exact_cast, function};
+use super::scope::{self, Scope, text_of};
 use super::{Dialect, keys, numbers, times, types};
 
 #[derive(Debug)]

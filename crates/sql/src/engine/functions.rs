@@ -9,12 +9,8 @@ use datafusion::logical_expr::expr::ScalarFunction;
 use datafusion::logical_expr::{Cast, Expr, ExprSchemable, ScalarUDF, TryCast, cast, when};
 
 use super::calls::{Call, convert};
-use super::scope::Scope;
+use super::scope::{Scope, text_of};
 use super::{decimal, guards, numbers, times, types};
-
-pub(super) fn text_of(constant: &Expr) -> Option<&str> {
-    constant.as_literal()?.try_as_str()?
-}
 
 /// Returns what replaces a call.
 pub(super) fn function(call: &ScalarFunction, scope: &Scope<'_>, counts_nanoseconds: bool) -> Result<Option<Expr>> {

@@ -57,6 +57,10 @@ fn comes_from(node: &LogicalPlan, at: usize, test: Test) -> bool {
     }
 }
 
+pub(super) fn text_of(constant: &Expr) -> Option<&str> {
+    constant.as_literal()?.try_as_str()?
+}
+
 pub(super) fn column(node: &LogicalPlan, at: usize) -> Column {
     node.schema().qualified_field(at).into()
 }

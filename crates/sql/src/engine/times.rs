@@ -18,8 +18,7 @@ use datafusion::error::Result;
 use datafusion::logical_expr::{ColumnarValue, Expr, ScalarFunctionArgs, ScalarUDF, ScalarUDFImpl, Signature, lit};
 
 use super::calls::{Call, convert};
-use super::functions::text_of;
-use super::scope::Scope;
+use super::scope::{Scope, text_of};
 use super::types::{self, DURATION, LOCAL, UTC};
 
 /// Names the target of a cast to `timestamp(9)`, which DataFusion does not tell from `timestamp`.
