@@ -37,6 +37,8 @@ pub(super) enum Call {
     AsNumber,
     /// Keeps the planner from taking its argument for another one with the same name.
     Apart,
+    /// Hides its argument from the optimizer, which must then expect any value or null.
+    Nullable,
     /// Gives its argument a name, where no alias can stand.
     Named(String),
     /// A product or a quotient of the type [`DECIMAL`](types::DECIMAL).
@@ -62,9 +64,13 @@ impl Call {
         match self {
             Call::Typed(field) => converted(0)
                 .map_err(|error| super::external(super::failed(error).context(format!("column `{}`", field.name())))),
-            Call::Convert(_) | Call::Untyped | Call::AsNumber | Call::AsText | Call::Apart | Call::Named(_) => {
-                converted(0)
-            }
+            Call::Convert(_)
+            | Call::Untyped
+            | Call::AsNumber
+            | Call::AsText
+            | Call::Apart
+            | Call::Nullable
+            | Call::Named(_) => converted(0),
             Call::OneZero => Ok(numeric::add(&arguments[0], &ScalarValue::new_zero(result.data_type())?.to_scalar()?)?),
             Call::Repeated => times::repeated(&arguments[0], &arguments[1]),
             Call::Masked => types::masked(&arguments[0]),
@@ -118,6 +124,7 @@ impl ScalarUDFImpl for Call {
             Call::AsNumber => "as_number",
             Call::Untyped => "untyped",
             Call::Apart => "apart",
+            Call::Nullable => "nullable",
             Call::Named(_) => "named",
             Call::Decimal(Operator::Multiply) => "decimal_mul",
             Call::Decimal(_) => "decimal_div",
@@ -153,6 +160,7 @@ impl ScalarUDFImpl for Call {
         let plain = |of| Field::new(self.name(), of, true);
         let field = match (self, call.arg_fields[0].data_type()) {
             (Call::Typed(field) | Call::Convert(field), _) => field.clone(),
+            (Call::Nullable, of) => return Ok(Arc::new(plain(of.clone()))),
             (Call::TryUuid, _) => return Ok(Arc::new(types::uuid(""))),
             (Call::AsText, of) if of.is_temporal() || matches!(of, DataType::Decimal256(..)) => plain(DataType::Utf8),
             (Call::AsNumber, DataType::Null) => plain(DataType::Int64),

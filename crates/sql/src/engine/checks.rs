@@ -12,6 +12,7 @@ use datafusion::sql::parser::Statement;
 use datafusion::sql::sqlparser::ast;
 use datafusion::sql::sqlparser::dialect::GenericDialect;
 use datafusion::sql::sqlparser::tokenizer::{Token, Tokenizer};
+use futures::TryFutureExt;
 
 use super::calls::Call;
 use super::{Dialect, batch_time, names, syntax, types, using};
@@ -92,7 +93,9 @@ async fn plan(state: &SessionState, sql: &str, check_call: CheckCall) -> Result<
     loop {
         let sql = &tried[tried.len() - 1];
         let (statement, written) = parse(state, sql, check_call, has_twins)?;
-        let error = match state.statement_to_plan(statement).await {
+        // A query may select a column that only depends on the keys of its `group by`.
+        let enclosed = state.statement_to_plan(super::uniqueness::enclose(statement.clone()));
+        let error = match enclosed.or_else(|_| state.statement_to_plan(statement)).await {
             Ok(plan) if Dialect::of(state.config()) == Dialect::Stored => return Ok(plan),
             Ok(plan) => return using::merge_keys(plan, &written),
             Err(error) => error,

@@ -109,6 +109,9 @@ pub(super) fn exact_cast(expression: Expr, scope: &Scope<'_>) -> Transformed<Exp
     let (Expr::Cast(Cast { expr, field }) | Expr::TryCast(TryCast { expr, field })) = &expression else {
         return Transformed::no(expression);
     };
+    if matches!((&expression, scope.type_of(expr)), (Expr::TryCast(_), Decimal128(_, 1..))) {
+        return Transformed::yes(Call::Nullable.on([expression]));
+    }
     let is_replaced = match (scope.type_of(expr), field.data_type()) {
         (Decimal256(..), to) => to.is_string() || to.is_floating(),
         _ if matches!(expression, Expr::TryCast(_)) => false,

@@ -8,9 +8,11 @@ use datafusion::sql::sqlparser::ast::{
     BinaryOperator, Expr, Fetch, LimitClause, Query, Statement, Value, ValueWithSpan, VisitMut, VisitorMut,
 };
 
+use super::clauses::Clauses;
 use super::syntax::take;
 
 pub(super) fn mend(statement: &mut Statement) -> Result<()> {
+    statement.visit(&mut Clauses::default()).break_value().map_or(Ok(()), Err)?;
     statement.visit(&mut Standard).break_value().map_or(Ok(()), Err)
 }
 

@@ -1,14 +1,16 @@
 //! DataFusion as Millpond runs it: one partition, one thread, bounded memory, and no silent overflow.
 //!
-//! A query passes `checks`, `syntax`, `names` and `using` on its way to a plan. The analyzer then rewrites expressions (`stored`, `coercion`,
-//! `overflow`), and `optimizer` adds `sets` and `guards`. `dialect` says which of that applies to a batch. `table` and
+//! A query passes `checks`, `syntax`, `names`, `uniqueness` and `using` on its way to a plan. The analyzer then rewrites expressions (`stored`, `coercion`,
+//! `overflow`), and `optimizer` adds `correlated`, `sets` and `guards`. `dialect` says which of that applies to a batch. `table` and
 //! `batch_time` pass the input of one run to a plan that was made before.
 
 mod average;
 mod batch_time;
 mod calls;
 pub(crate) mod checks;
+mod clauses;
 mod coercion;
+mod correlated;
 mod decimal;
 mod dialect;
 mod fractions;
@@ -30,6 +32,7 @@ mod syntax;
 mod table;
 mod times;
 pub mod types;
+mod uniqueness;
 mod using;
 
 use std::collections::{BTreeSet, HashMap};
@@ -99,8 +102,8 @@ fn pool(limit_bytes: u64) -> Arc<dyn MemoryPool> {
 
 pub(crate) fn session(config: SessionConfig, environment: Arc<RuntimeEnv>) -> SessionContext {
     let mut rules = PhysicalOptimizer::new().rules;
-    rules.insert(0, Arc::new(in_order::ReadInOrder));
     let dialect = Dialect::of(&config);
+    rules.insert(0, Arc::new(in_order::ReadInOrder(dialect)));
     let mut state = SessionStateBuilder::new()
         .with_config(config)
         .with_runtime_env(environment)
@@ -122,6 +125,7 @@ pub(crate) fn session(config: SessionConfig, environment: Arc<RuntimeEnv>) -> Se
         }
         state = state
             .with_type_planner(Arc::new(syntax::Planner))
+            .with_relation_planners(vec![Arc::new(uniqueness::Enclosed)])
             .with_analyzer_rules(analyzer)
             .with_optimizer_rules(optimizer::rules());
     }

@@ -7,11 +7,12 @@ use datafusion::common::tree_node::{Transformed, TreeNode, TreeNodeRecursion};
 use datafusion::error::Result;
 use datafusion::logical_expr::utils::{conjunction, split_conjunction_owned};
 use datafusion::logical_expr::{Expr, Filter, LogicalPlan};
+use datafusion::optimizer::extract_equijoin_predicate::ExtractEquijoinPredicate;
 use datafusion::optimizer::push_down_filter::PushDownFilter;
 use datafusion::optimizer::{ApplyOrder, Optimizer, OptimizerConfig, OptimizerRule};
 
 use super::scope::Scope;
-use super::{guards, sets};
+use super::{correlated, guards, sets, uniqueness};
 
 type Rule = Arc<dyn OptimizerRule + Send + Sync>;
 
@@ -28,12 +29,28 @@ pub(super) fn rules() -> Vec<Rule> {
             }
             // It would take an expression out from behind its guard.
             "common_sub_expression_eliminate" => last.push(rule),
+            "replace_distinct_aggregate" | "eliminate_duplicated_expr" | "optimize_projections" => {
+                let forget = Step("forget_uniqueness", ApplyOrder::BottomUp, |node, _| uniqueness::forget(node));
+                repeated.extend([Arc::new(forget), rule]);
+            }
+            "extract_equijoin_predicate" => {
+                repeated.push(Arc::new(Step("find_equal_keys", ApplyOrder::BottomUp, equal_keys)))
+            }
+            // Without any key, empty input would have a group.
+            "eliminate_group_by_constant" => {}
             _ => repeated.push(rule),
         }
     }
     let first: Rule = Arc::new(Step("keep_nulls_and_duplicates", ApplyOrder::BottomUp, sets::rewrite));
     let guard: Rule = Arc::new(Step("guard", ApplyOrder::BottomUp, |node, _| guards::guard(node)));
-    [vec![first], vec![repeated; PASSES].concat(), vec![guard], last].concat()
+    let prepare: Rule = Arc::new(Step("prepare_correlations", ApplyOrder::BottomUp, correlated::prepare));
+    [
+        vec![prepare, first],
+        vec![repeated; PASSES].concat(),
+        vec![Arc::new(ExtractEquijoinPredicate::new()), guard],
+        last,
+    ]
+    .concat()
 }
 
 #[derive(Debug)]
@@ -50,6 +67,15 @@ impl OptimizerRule for Step {
 
     fn rewrite(&self, node: LogicalPlan, config: &dyn OptimizerConfig) -> Result<Transformed<LogicalPlan>> {
         self.2(node, config).map(Transformed::yes)
+    }
+}
+
+/// Leaves `is not distinct from` to the end. As a key, it would share its rule for nulls with other keys and neighbouring joins.
+fn equal_keys(node: LogicalPlan, config: &dyn OptimizerConfig) -> Result<LogicalPlan> {
+    let LogicalPlan::Join(before) = &node else { return Ok(node) };
+    match ExtractEquijoinPredicate::new().rewrite(node.clone(), config)?.data {
+        LogicalPlan::Join(after) if after.null_equality != before.null_equality => Ok(node),
+        after => Ok(after),
     }
 }
 
@@ -73,6 +99,10 @@ fn push_down(mut node: LogicalPlan, config: &dyn OptimizerConfig) -> Result<Logi
         node = Arc::unwrap_or_clone(filter.input);
     }
     let (held, pushed) = match node {
+        // A total has a row even without input.
+        LogicalPlan::Aggregate(ref groups) if matches!(groups.group_expr[..], [] | [Expr::GroupingSet(_)]) => {
+            (terms, Vec::new())
+        }
         LogicalPlan::Join(_) | LogicalPlan::Aggregate(_) | LogicalPlan::Window(_) | LogicalPlan::Unnest(_) => {
             split(conjunction(terms), node.schema())
         }

@@ -69,6 +69,15 @@ pub(super) fn columns(node: &LogicalPlan) -> Vec<Expr> {
     node.schema().columns().into_iter().map(Expr::Column).collect()
 }
 
+/// Replaces each column of a schema by its value.
+pub(super) fn with_values(whole: Expr, schema: &DFSchema, values: &[Expr]) -> Result<Expr> {
+    let each = |part| match part {
+        Expr::Column(column) => Ok(Transformed::yes(values[schema.index_of_column(&column)?].clone().unalias())),
+        _ => Ok(Transformed::no(part)),
+    };
+    whole.transform_up(each).data()
+}
+
 /// Replaces the values of a node's columns.
 pub(super) fn with_columns(node: &Arc<LogicalPlan>, values: Vec<Expr>) -> Result<Arc<LogicalPlan>> {
     if values == columns(node) {

@@ -1,4 +1,5 @@
-//! Rewrites `except all`, `intersect all` and `in`, for which DataFusion's joins forget duplicates or nulls.
+//! Rewrites `except all`, `intersect all` and `in`, for which DataFusion's joins forget duplicates or nulls, and tests of subqueries
+//! outside of conditions, which it cannot run.
 
 use std::sync::Arc;
 
@@ -6,11 +7,13 @@ use datafusion::common::tree_node::{Transformed, TransformedResult, TreeNode};
 use datafusion::common::{NullEquality, ScalarValue};
 use datafusion::error::Result;
 use datafusion::functions_window::expr_fn::row_number;
-use datafusion::logical_expr::expr::{Exists, InSubquery};
+use datafusion::logical_expr::expr::{Exists, InSubquery, SetComparison};
 use datafusion::logical_expr::{
-    BinaryExpr, Expr, ExprFunctionExt, Join, JoinType, LogicalPlan, LogicalPlanBuilder, Operator, Subquery, ident, lit,
+    BinaryExpr, Expr, ExprFunctionExt, Filter, Join, JoinType, LogicalPlan, LogicalPlanBuilder, Operator, Projection,
+    Subquery, ident, lit,
 };
-use datafusion::optimizer::OptimizerConfig;
+use datafusion::optimizer::decorrelate_predicate_subquery::DecorrelatePredicateSubquery;
+use datafusion::optimizer::{OptimizerConfig, OptimizerRule};
 
 use super::scope;
 
@@ -20,8 +23,38 @@ pub(super) fn rewrite(node: LogicalPlan, config: &dyn OptimizerConfig) -> Result
         LogicalPlan::Filter(_) => {
             scope::replace(node, |whole| condition(whole.transform_up(|part| named(part, config))?.data))
         }
+        LogicalPlan::Projection(_) | LogicalPlan::Aggregate(_) => marked(node, config),
         _ => Ok(node),
-    }
+    }?
+    // An `in` may have turned out to be nullable.
+    .recompute_schema()
+}
+
+fn is_test(expression: &Expr) -> bool {
+    matches!(expression, Expr::Exists(_) | Expr::InSubquery(_))
+}
+
+/// Replaces each `exists` and `in` by the marks that joins add to the input. DataFusion makes these joins only for a filter.
+fn marked(node: LogicalPlan, config: &dyn OptimizerConfig) -> Result<LogicalPlan> {
+    let mut input = Arc::new(node.inputs()[0].clone());
+    let mut mark = |part: Expr| {
+        if !is_test(&part) {
+            return Ok(Transformed::no(part));
+        }
+        let test = condition(named(part.clone(), config)?.data.is_true())?;
+        let filter = LogicalPlan::Filter(Filter::try_new(test, input.clone())?);
+        let joined = DecorrelatePredicateSubquery::new().rewrite(filter, config)?.data;
+        if let LogicalPlan::Projection(without_marks) = joined
+            && let LogicalPlan::Filter(filter) = Arc::unwrap_or_clone(without_marks.input)
+            && let Expr::IsTrue(marks) = filter.predicate
+        {
+            input = filter.input;
+            return Ok(Transformed::yes(*marks));
+        }
+        Ok(Transformed::no(part))
+    };
+    let node = scope::replace(node, |whole| whole.transform_up(&mut mark).data())?;
+    node.map_children(|_| Ok(Transformed::yes((*input).clone()))).data()
 }
 
 /// Returns whether a join of an analyzed plan stands for `except all` or `intersect all`.
@@ -45,13 +78,22 @@ fn numbered(mut join: Join, config: &dyn OptimizerConfig) -> Result<LogicalPlan>
     LogicalPlanBuilder::from(LogicalPlan::Join(join).recompute_schema()?).project(columns)?.build()
 }
 
-/// Names the column of an `in`. DataFusion cannot join with a column that is a bare cast.
-fn named(expression: Expr, config: &dyn OptimizerConfig) -> Result<Transformed<Expr>> {
-    let Expr::InSubquery(mut test) = expression else { return Ok(Transformed::no(expression)) };
-    let rows = &mut test.subquery.subquery;
-    let value = Expr::Column(scope::column(rows, 0)).alias(config.alias_generator().next("__value"));
+/// Gives the column of an `in`, `any` or `all` a new name, in a single projection. DataFusion confuses it with other columns of its
+/// name, and cannot join with a bare cast.
+fn named(mut expression: Expr, config: &dyn OptimizerConfig) -> Result<Transformed<Expr>> {
+    let (Expr::InSubquery(InSubquery { subquery, .. }) | Expr::SetComparison(SetComparison { subquery, .. })) =
+        &mut expression
+    else {
+        return Ok(Transformed::no(expression));
+    };
+    let rows = &mut subquery.subquery;
+    let mut value = Expr::Column(scope::column(rows, 0));
+    while let LogicalPlan::Projection(Projection { expr, input, schema, .. }) = &**rows {
+        (value, *rows) = (scope::with_values(value, schema, expr)?, input.clone());
+    }
+    let value = value.alias(config.alias_generator().next("__value"));
     *rows = Arc::new(LogicalPlanBuilder::from(rows.clone()).project([value])?.build()?);
-    Ok(Transformed::yes(Expr::InSubquery(test)))
+    Ok(Transformed::yes(expression))
 }
 
 /// Rewrites an expression for which null is as good as false.

@@ -152,3 +152,43 @@ fn order_by_holds_in_a_query_with_a_scalar_subquery() {
     let sql = "select card from batch where cents > (select min(cents) from batch) order by cents";
     assert_eq!(rdd.sql::<String>(sql).unwrap().collect().unwrap(), ["a", "b", "c"]);
 }
+
+#[test]
+fn exists_and_in_are_values_too() {
+    let has_next = "exists (select 1 from batch n where n.cents = o.cents + 1)";
+    for (value, expected) in [
+        (has_next, "true false false"),
+        (&format!("case when not {has_next} then cents end"), "null 2 4"),
+        (&format!("sum(case when {has_next} then 10 else 1 end)"), "12"),
+        ("cents in (select 2 * cents from batch)", "false true true"),
+        ("cents not in (select nullif(cents, 2) from batch)", "false null false"),
+        ("nullif(cents, 1) in (select cents from batch where cents > 9)", "false false false"),
+    ] {
+        assert_eq!(run(&[1, 2, 4], 2, &format!("select {value} as v from batch o")).unwrap(), expected, "{value}");
+    }
+}
+
+#[test]
+fn a_correlated_subquery_that_counts_positions_is_refused() {
+    for (rows, what) in [
+        ("1 from batch i where i.card = o.card limit 1 offset 2", "an `offset`"),
+        ("row_number() over (order by cents) from batch i where i.card = o.card", "a window function"),
+    ] {
+        assert_contains(refusal(&format!("select cents from batch o where exists (select {rows})")), what);
+    }
+}
+
+#[test]
+fn a_clause_that_would_be_ignored_is_refused() {
+    for sql in [
+        "select card from batch group by card with rollup",
+        "select card from batch tablesample (1 percent)",
+        "select card from batch prewhere cents = 1",
+        "select card from batch start with cents = 1 connect by cents = 2",
+        "select * ilike 'card' from batch",
+        "select distinct on (1) * from batch",
+        "select count(b.*) from batch a left join batch b on a.cents < b.cents",
+    ] {
+        assert_contains(refusal(sql), "is not supported. Use");
+    }
+}

@@ -10,6 +10,7 @@ mod oracle;
 mod processes;
 mod program;
 mod queries;
+mod rewrites;
 
 fn setting(name: &str, default: u64) -> u64 {
     std::env::var(name).map_or(default, |number| number.parse().expect(name))

@@ -25,7 +25,7 @@ pub(super) fn definitions(queries: &[Query]) -> Vec<Definition> {
 }
 
 /// If the pipeline fails, this finds the queries that cause it, whose result is then the error.
-fn isolated(views: &[Definition], run: &dyn Fn(&[Definition]) -> Vec<Results>) -> Vec<Results> {
+pub(super) fn isolated(views: &[Definition], run: &dyn Fn(&[Definition]) -> Vec<Results>) -> Vec<Results> {
     catch_unwind(AssertUnwindSafe(|| run(views))).unwrap_or_else(|panic| {
         let failure = vec![vec![panic.downcast_ref::<String>().cloned().unwrap_or_default()]];
         if views.len() == 1 {
@@ -59,7 +59,7 @@ fn compare(queries: u64, round: impl Fn(u64) -> (Vec<Definition>, Vec<Results>, 
     assert!(with_rows * 2 > all, "only {with_rows} of {all} queries have rows");
 }
 
-fn as_views(seed: u64, views: &[Definition], batches: &[Batch]) -> Vec<Results> {
+pub(super) fn as_views(seed: u64, views: &[Definition], batches: &[Batch]) -> Vec<Results> {
     let mut program = Program::new(views, move |builder| {
         let builder = builder.state_backend(if seed.is_multiple_of(2) { RocksDb } else { Memory });
         builder.partitions(1 + seed as usize % 3).checkpoint_interval(seconds(3))
@@ -86,7 +86,7 @@ fn generated_views_equal_duckdb_after_each_batch() {
     });
 }
 
-fn on_each_batch(queries: &[Definition], batches: &[Batch]) -> Vec<Results> {
+pub(super) fn on_each_batch(queries: &[Definition], batches: &[Batch]) -> Vec<Results> {
     let all = queries.to_vec();
     let mut pond = TestPond::with(
         move |graph| {

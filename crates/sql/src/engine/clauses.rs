@@ -1,0 +1,166 @@
+//! Rewrites or refuses the clauses that DataFusion parses, and then ignores or reads otherwise than standard SQL.
+
+use std::ops::ControlFlow;
+
+use datafusion::common::plan_datafusion_err;
+use datafusion::error::DataFusionError;
+use datafusion::sql::sqlparser::ast::{
+    Distinct, Expr, Function, FunctionArg, FunctionArgExpr, FunctionArguments, GroupByExpr, Ident, JoinOperator,
+    NamedWindowDefinition, NamedWindowExpr, OrderBy, OrderByKind, Query, Select, SelectItem, SetExpr, TableFactor,
+    VisitorMut, WindowSpec, WindowType, visit_expressions,
+};
+
+use super::syntax::take;
+
+type Flow = ControlFlow<DataFusionError>;
+
+#[derive(Default)]
+pub(super) struct Clauses {
+    /// The named windows of the selects that were visited. The nearest definition comes last.
+    windows: Vec<NamedWindowDefinition>,
+    /// Their number before each open query.
+    outer: Vec<usize>,
+}
+
+fn refuse_if(is_there: bool, what: &str, instead: &str) -> Flow {
+    if is_there {
+        ControlFlow::Break(plan_datafusion_err!("`{what}` is not supported. Use {instead}"))
+    } else {
+        Flow::Continue(())
+    }
+}
+
+impl Clauses {
+    /// Adds the parts of the window that one extends.
+    fn extend(&self, window: &mut WindowSpec) -> Flow {
+        let Some(name) = window.window_name.take() else { return Flow::Continue(()) };
+        let base = self.windows.iter().rfind(|named| named.0.value.eq_ignore_ascii_case(&name.value));
+        let Some(NamedWindowDefinition(_, NamedWindowExpr::WindowSpec(base))) = base else {
+            return ControlFlow::Break(plan_datafusion_err!(
+                "define the window `{name}` in parentheses before another extends it"
+            ));
+        };
+        if window.partition_by.is_empty() {
+            window.partition_by.clone_from(&base.partition_by);
+        }
+        if window.order_by.is_empty() {
+            window.order_by.clone_from(&base.order_by);
+        }
+        window.window_frame = window.window_frame.take().or_else(|| base.window_frame.clone());
+        Flow::Continue(())
+    }
+}
+
+impl VisitorMut for Clauses {
+    type Break = DataFusionError;
+
+    fn pre_visit_query(&mut self, _: &mut Query) -> Flow {
+        self.outer.push(self.windows.len());
+        Flow::Continue(())
+    }
+
+    fn post_visit_query(&mut self, query: &mut Query) -> Flow {
+        self.windows.truncate(self.outer.pop().unwrap_or_default());
+        let Some(OrderBy { kind: OrderByKind::Expressions(keys), .. }) = &mut query.order_by else {
+            return Flow::Continue(());
+        };
+        for key in keys.iter_mut().map(|key| &mut key.expr) {
+            while let Expr::Nested(inner) = key {
+                *key = take(inner);
+            }
+            match &*query.body {
+                SetExpr::Select(select) if matches!(select.distinct, Some(Distinct::On(_))) => {
+                    spell_out(key, &select.projection)
+                }
+                // Inside of the expression, an alias would hide the column of its name.
+                SetExpr::Select(select) if !matches!(key, Expr::Identifier(_) | Expr::Value(_)) => {
+                    if let Some((_, alias)) =
+                        select.projection.iter().filter_map(aliased).find(|(value, _)| *value == key)
+                    {
+                        *key = Expr::Identifier(alias.clone());
+                    }
+                }
+                _ => {}
+            }
+        }
+        Flow::Continue(())
+    }
+
+    fn pre_visit_select(&mut self, select: &mut Select) -> Flow {
+        let (GroupByExpr::All(modifiers) | GroupByExpr::Expressions(_, modifiers)) = &select.group_by;
+        refuse_if(!modifiers.is_empty(), "group by … with", "`rollup(…)`, `cube(…)` or `grouping sets(…)` as its key")?;
+        refuse_if(select.prewhere.is_some(), "prewhere", "`where`")?;
+        refuse_if(!select.connect_by.is_empty(), "connect by", "a join for each level")?;
+        let has_pattern = |item: &SelectItem| matches!(item, SelectItem::Wildcard(star) | SelectItem::QualifiedWildcard(_, star) if star.opt_ilike.is_some());
+        refuse_if(select.projection.iter().any(has_pattern), "* ilike", "the names of the columns")?;
+        for named in &mut select.named_window {
+            if let NamedWindowExpr::WindowSpec(window) = &mut named.1 {
+                self.extend(window)?;
+            }
+            self.windows.push(named.clone());
+        }
+        if let Some(Distinct::On(keys)) = &mut select.distinct {
+            keys.iter_mut().for_each(|key| spell_out(key, &select.projection));
+            refuse_if(
+                keys.iter().any(|key| matches!(key, Expr::Value(_))),
+                "distinct on (constant)",
+                "the name of a column",
+            )?;
+        }
+        Flow::Continue(())
+    }
+
+    fn pre_visit_table_factor(&mut self, table: &mut TableFactor) -> Flow {
+        let has_sample =
+            matches!(table, TableFactor::Table { sample: Some(_), .. } | TableFactor::Derived { sample: Some(_), .. });
+        refuse_if(has_sample, "tablesample", "a condition such as `id % 10 = 0`")
+    }
+
+    fn post_visit_expr(&mut self, value: &mut Expr) -> Flow {
+        match value {
+            Expr::Function(Function { over: Some(WindowType::WindowSpec(window)), .. }) => self.extend(window),
+            _ => Flow::Continue(()),
+        }
+    }
+
+    /// DataFusion takes `count(a.*)` for `count(*)`, which also counts the rows that lack a partner in `a`.
+    fn post_visit_select(&mut self, select: &mut Select) -> Flow {
+        use JoinOperator::{CrossJoin, Inner, Join};
+        let is_outer = select
+            .from
+            .iter()
+            .flat_map(|from| &from.joins)
+            .any(|join| !matches!(join.join_operator, Join(_) | Inner(_) | CrossJoin(_)));
+        visit_expressions(select, |value| match value {
+            Expr::Function(Function { args: FunctionArguments::List(list), .. }) if is_outer => {
+                let has_star = matches!(list.args[..], [FunctionArg::Unnamed(FunctionArgExpr::QualifiedWildcard(_))]);
+                refuse_if(has_star, "count(table.*)", "`count(table.key)` or `count(*)` with an outer join")
+            }
+            _ => Flow::Continue(()),
+        })
+    }
+}
+
+fn aliased(item: &SelectItem) -> Option<(&Expr, &Ident)> {
+    if let SelectItem::ExprWithAlias { expr, alias } = item { Some((expr, alias)) } else { None }
+}
+
+/// Replaces an alias or a position by its value. DataFusion computes the keys of `distinct on` from the input.
+fn spell_out(key: &mut Expr, items: &[SelectItem]) {
+    let value = match &*key {
+        Expr::Identifier(name) => {
+            items.iter().filter_map(aliased).find(|(_, alias)| alias.value == name.value).map(|(value, _)| value)
+        }
+        Expr::Value(position) => {
+            let mut values = items.iter().map_while(|item| match item {
+                SelectItem::UnnamedExpr(expr) | SelectItem::ExprWithAlias { expr, .. } => Some(expr),
+                _ => None,
+            });
+            position.to_string().parse::<usize>().ok().and_then(|position| values.nth(position.checked_sub(1)?))
+        }
+        _ => None,
+    };
+    if let Some(value) = value.filter(|value| !matches!(value, Expr::Value(_))) {
+        *key = value.clone();
+    }
+}
