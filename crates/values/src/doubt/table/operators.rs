@@ -89,6 +89,12 @@ doubts! {
     PARTIAL_FEED "partial_feed": RefusesStart,
         "In a cluster, a feed has only the results of the tasks in its process.",
         both: "Add `.per_task()` before `publish`, or write the results to a topic.";
+    LAGGING_SHUFFLE "lagging_shuffle": Shown,
+        "A cluster task gets shuffled records several batches late, so a window by arrival over all tasks may have them later than those of other keys.",
+        both: "Use event time, or `gather` before the window.";
+    SPLIT_TRANSACTIONS "split_transactions": Shown,
+        "The changes of a database go through a topic, so readers can see the results of a part of a transaction.",
+        both: "Accept it, or run one process with a store, which needs no topic.";
     MIXED_READ "mixed_read": Shown,
         "`get_many` reads keys of several tasks, so its values can be from different batches.",
         both: "Keep what must agree under one key, or after `gather`.";
@@ -103,6 +109,9 @@ doubts! {
         both: "Start again, or raise `graceful_stop_timeout`.";
     TIMER_BEHIND_BATCHES "timer_behind_batches": Shown,
         "While batch time is ahead of the clock, a timer is set for a time between the two. It waits for the clock.",
+        both: "Count timers from the time of the batch, or use event time.";
+    TIMER_AHEAD_OF_CLOCK "timer_ahead_of_clock": Shown,
+        "While batch time is ahead of the clock, a timer is set for a time after both. It follows the batches, so it fires early if it means a real time.",
         both: "Count timers from the time of the batch, or use event time.";
     REPLAY_BY_OTHER_RULES "replay_by_other_rules": Shown,
         "A replay differs from what an older release has committed, which stays.",
@@ -122,6 +131,9 @@ doubts! {
     KEPT_OUTLIER "kept_outlier": SafeDefault("skips outliers"),
         "An extreme value spoils the scale of a `Regression`.",
         rust: "Call `skip_outliers()`.";
+    MISSED_CLUSTER "missed_cluster": SafeDefault("chooses the centers again"),
+        "`KMeans` has no center for a cluster that its first points lacked.",
+        rust: "Call `reseed()`.";
     RESET_MODEL "reset_model": Shown,
         "A `Regression` that skips outliers finds its scale spoiled, and begins again.",
         rust: "Filter extreme values.";
