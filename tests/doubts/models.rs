@@ -1,8 +1,8 @@
 //! The doubts of learners.
 
 use millpond::prelude::*;
-use millpond_ml::Regression;
 use millpond_ml::prelude::*;
+use millpond_ml::{KMeans, Regression};
 
 use crate::harness::{Way, three_ways};
 use crate::support::{App, Outcome, batches};
@@ -46,4 +46,20 @@ fn unlearned_batch() {
     three_ways(Doubt::UNLEARNED_BATCH, "rents", 2, |way| {
         rents(way, &Regression::linear(1).step_size(1e308), (0, 20.0))
     });
+}
+
+#[test]
+fn missed_cluster() {
+    let (missed, found) = three_ways(Doubt::MISSED_CLUSTER, "places", 1, |way| {
+        App::new().run(way, 2, |graph, out| {
+            let places = graph.source("in", batches(&[&[0_u32], &[100, 200]]));
+            let points = places.flat_map(|place| (0..100).map(move |n| [f64::from(place + n % 10)]));
+            let model = points.train("places", KMeans::new(3, 1)).unwrap();
+            model
+                .changes()
+                .map(|model| (model.nearest(&[100.0]) != model.nearest(&[200.0])).to_string())
+                .sink("out", out);
+        })
+    });
+    assert_eq!([missed, found.unwrap()], ["false\nfalse\n", "false\ntrue\n"]);
 }

@@ -309,6 +309,8 @@ fn add_state<'g>(
             let mut updates = records.fold(|_| Vec::new(), |all, chunk| all.extend_from_slice(chunk))?.concat();
             // Files that the same batch replaces are not read, since they may be deleted. Pieces keep their order.
             updates.sort_by_key(|update| std::cmp::Reverse(update.number()));
+            // Their turn has come and gone, so they are not reported as skipped either.
+            updates.dedup_by(|update, newest| (Some(before.number + 1)..newest.number()).contains(&update.number()));
             let mut changed: Option<Deployment> = None;
             for update in updates {
                 changed.get_or_insert_with(|| Deployment::clone(before)).apply(update, files.as_ref(), time)?;

@@ -1,10 +1,12 @@
-//! Streaming k-means with the update rule of Spark's `StreamingKMeans`. `seeding` finds the first centers.
+//! Streaming k-means with the update rule of Spark's `StreamingKMeans`. `seeding` finds the first centers, and `reseeding` better ones.
 
+mod reseeding;
 mod seeding;
 
 use std::time::Duration;
 
 use millpond::Result;
+use millpond_connector::doubt::{Doubt, Doubts};
 use serde::{Deserialize, Serialize};
 
 use crate::vectors::{MAX_NUMBERS, add_scaled, all_finite, all_in_range, hash, require, squared_distance};
@@ -64,6 +66,7 @@ pub struct KMeans {
     decay: Decay,
     seed: u64,
     start: Start,
+    reseeds: bool,
 }
 
 #[derive(Clone, Debug)]
@@ -78,7 +81,7 @@ impl KMeans {
     ///
     /// By default, the model has no centers until it has seen 20 points per cluster. It then chooses them by k-means++.
     pub fn new(k: usize, features: usize) -> Self {
-        KMeans { k, features, decay: Decay::None, seed: 0, start: Start::FromData }
+        KMeans { k, features, decay: Decay::None, seed: 0, start: Start::FromData, reseeds: false }
     }
 
     /// Sets how old points are forgotten. Default: never.
@@ -99,6 +102,18 @@ impl KMeans {
     /// Starts from centers with standard normal coordinates, each with this weight.
     pub fn random_centers(self, weight: f64) -> Self {
         KMeans { start: Start::Random { weight }, ..self }
+    }
+
+    /// Finds clusters that the first points lacked. Edition 2 does this unless you choose the first centers.
+    ///
+    /// The model keeps a sample of up to 100 points per cluster, which decays like the weights. It is clustered again when about a tenth
+    /// of it is new. If that lowers the squared distances by a tenth, each new center takes the number of the nearest old one.
+    ///
+    /// ```
+    /// let kmeans = millpond_ml::KMeans::new(3, 4).reseed();
+    /// ```
+    pub fn reseed(self) -> Self {
+        KMeans { reseeds: true, ..self }
     }
 
     /// Returns the factor for the old weights.
@@ -124,7 +139,7 @@ pub struct Clusters {
     centers: Vec<Vec<f64>>,
     weights: Vec<f64>,
     features: usize,
-    /// The first points, while there are no centers.
+    /// The first points, while there are no centers. With `reseed`, a sample of all points from then on.
     waiting: Vec<Vec<f64>>,
     updated_ms: Option<u64>,
 }
@@ -183,7 +198,7 @@ pub struct ClusterSums {
     /// Center after center.
     sums: Vec<f64>,
     counts: Vec<f64>,
-    /// Used instead while there are no centers.
+    /// Used while there are no centers, and for `reseed`.
     sample: Sample,
 }
 
@@ -192,13 +207,18 @@ impl<T: Features> Learner<T> for KMeans {
     type Partial = ClusterSums;
 
     fn describe(&self) -> String {
-        let KMeans { k, features, decay, seed, start } = self;
+        let KMeans { k, features, decay, seed, start, reseeds } = self;
+        let reseeds = if *reseeds { ", reseeded" } else { "" };
         let start = match start {
             Start::FromData => "k-means++".to_owned(),
             Start::Random { weight } => format!("random with weight {weight}"),
             Start::Given { centers, weights } => hash(&[centers.concat(), weights.clone()].concat()),
         };
-        format!("k-means, k {k}, {features} features, decay {decay:?}, seed {seed}, centers {start}")
+        format!("k-means, k {k}, {features} features, decay {decay:?}, seed {seed}, centers {start}{reseeds}")
+    }
+
+    fn with_safe_defaults(&self) -> Option<Self> {
+        (matches!(self.start, Start::FromData) && Doubt::MISSED_CLUSTER.is_prevented()).then(|| self.clone().reseed())
     }
 
     fn initial(&self) -> Result<Clusters> {
@@ -214,15 +234,15 @@ impl<T: Features> Learner<T> for KMeans {
             Decay::Factor(factor) => (0.0..=1.0).contains(&factor),
         };
         require(has_decay, format!("the decay is {decay:?}: a half-life must be positive, and a factor 0 to 1"))?;
+        if self.reseeds || matches!(self.start, Start::FromData) {
+            let advice = format!(
+                "k-means++ is too slow if k * k * features is above {MAX_SEEDING}: call centers() or random_centers(), without reseed()"
+            );
+            require(k.saturating_mul(k * features) <= MAX_SEEDING, advice)?;
+        }
         let mut random = Random::new(self.seed);
         let (centers, weights) = match self.start.clone() {
-            Start::FromData => {
-                let advice = format!(
-                    "k-means++ is too slow if k * k * features is above {MAX_SEEDING}: call centers() or random_centers()"
-                );
-                require(k.saturating_mul(k * features) <= MAX_SEEDING, advice)?;
-                Default::default()
-            }
+            Start::FromData => Default::default(),
             Start::Random { weight } => {
                 ((0..k).map(|_| (0..features).map(|_| random.normal()).collect()).collect(), vec![weight; k])
             }
@@ -252,6 +272,9 @@ impl<T: Features> Learner<T> for KMeans {
         let Some(cluster) = nearest(&clusters.centers, point) else { return partial.sample.add(point) };
         add_scaled(&mut partial.sums[cluster * point.len()..][..point.len()], 1.0, point);
         partial.counts[cluster] += 1.0;
+        if self.reseeds {
+            partial.sample.add(point);
+        }
     }
 
     fn merge(&self, first: &mut ClusterSums, second: ClusterSums) {
@@ -270,16 +293,29 @@ impl<T: Features> Learner<T> for KMeans {
                 let points = std::mem::take(&mut clusters.waiting);
                 (clusters.centers, clusters.weights) = seeding::centers(&points, self.k, Random::new(self.seed));
                 clusters.weights.iter_mut().for_each(|weight| *weight *= seen / points.len() as f64);
+                if self.reseeds {
+                    clusters.keep_sample(points);
+                }
             }
             return Next::Done;
         }
+        clusters.weights.iter_mut().for_each(|weight| *weight *= discount);
+        if !self.reseeds && matches!(self.start, Start::FromData) && clusters.lacks_center(&batch.sums, &batch.counts) {
+            Doubts::here().note(Doubt::MISSED_CLUSTER, 1, "new points form a cluster for which KMeans has no center");
+        }
         let new = batch.sums.chunks(clusters.features).zip(batch.counts);
         for ((center, weight), (sum, count)) in clusters.centers.iter_mut().zip(&mut clusters.weights).zip(new) {
-            *weight = *weight * discount + count;
+            *weight += count;
             if count > 0.0 {
                 let share = count / *weight;
                 center.iter_mut().zip(sum).for_each(|(x, sum)| *x = (1.0 - share) * *x + share / count * sum);
             }
+        }
+        if !self.reseeds {
+            clusters.waiting.clear();
+        } else if pass.records > 0 {
+            let random = Random::new(pass.time.as_ms()).fork(self.seed);
+            clusters.reseed(batch.sample.into_points(), pass.records as f64, random);
         }
         clusters.split_for_dying_cluster();
         Next::Done

@@ -124,6 +124,22 @@ pub struct AdaptiveWeights {
 }
 
 impl AdaptiveWeights {
+    /// Stores the means of values over this many records, one in each column.
+    pub(super) fn of_means(means: Vec<f64>, steps: f64) -> Self {
+        let features = means.into_iter().map(|mean| Column { mean, ..Column::default() }).collect();
+        AdaptiveWeights { features, label: Column::default(), steps }
+    }
+
+    /// Returns the means of the columns, and their number of records.
+    pub(super) fn means(&self) -> (Vec<f64>, f64) {
+        (self.features.iter().map(|column| column.mean).collect(), self.steps)
+    }
+
+    /// Returns those of a model, unless another learner has left them with another number of columns.
+    pub(super) fn of(model: &LinearModel, columns: usize) -> Option<&Self> {
+        model.adaptive.as_ref().filter(|own| own.features.is_empty() || own.features.len() == columns)
+    }
+
     fn columns(&mut self) -> impl Iterator<Item = &mut Column> {
         self.features.iter_mut().chain([&mut self.label])
     }
@@ -195,7 +211,7 @@ impl Column {
 type Partial = (AdaptiveWeights, f64, Vec<f64>);
 
 fn continued(model: &LinearModel) -> Partial {
-    let mut own = model.adaptive.clone().unwrap_or_default();
+    let mut own = AdaptiveWeights::of(model, model.weights.len()).cloned().unwrap_or_default();
     own.features.resize(model.weights.len(), Column::default());
     (own, 0.0, vec![f64::NEG_INFINITY; 3 * model.weights.len() + 2])
 }
@@ -289,7 +305,8 @@ impl<X: Features> Learner<Labeled<X>> for Regression {
         require(self.step_size > 0.0 && self.step_size.is_finite(), "step_size must be positive and finite")?;
         require(self.memory_records >= 2, "memory_records must be at least 2")?;
         let Some(model) = &self.initial else { return LinearModel::zero(self.link, self.features) };
-        let fits = (model.link, model.weights.len()) == (self.link, self.features) && model.adaptive.is_some();
+        let fits = (model.link, model.weights.len()) == (self.link, self.features)
+            && AdaptiveWeights::of(model, self.features).is_some();
         require(fits && model.is_finite(), "initial_model needs the model of a Regression of the same kind and size")?;
         Ok(model.clone())
     }

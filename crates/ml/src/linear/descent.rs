@@ -2,7 +2,7 @@
 
 use millpond::Result;
 
-use super::{LinearModel, Link};
+use super::{AdaptiveWeights, LinearModel, Link, quadratic};
 use crate::vectors::{add_scaled, all_finite, dot, hash, require, squared_distance};
 use crate::{Features, Labeled, Learner, Next, Pass, Random};
 
@@ -38,6 +38,7 @@ pub struct GradientDescent {
     fraction: f64,
     seed: u64,
     weights: Option<Vec<f64>>,
+    memory_records: Option<u64>,
 }
 
 impl GradientDescent {
@@ -53,6 +54,7 @@ impl GradientDescent {
             fraction: 1.0,
             seed: 0,
             weights: None,
+            memory_records: None,
         }
     }
 
@@ -90,19 +92,61 @@ impl GradientDescent {
     pub fn initial_weights(self, weights: Vec<f64>) -> Self {
         GradientDescent { weights: Some(weights), ..self }
     }
+
+    /// Fits about this many of the latest records, however they fall into batches. Default: each batch is fitted alone, as in Spark.
+    ///
+    /// The model keeps their loss as a quadratic function, and each step minimizes that, so `step_size` has no effect. The work grows with
+    /// the square of the features, of which there may be 256.
+    ///
+    /// ```
+    /// let prices = millpond_ml::GradientDescent::linear(2).memory_records(1_000_000);
+    /// ```
+    pub fn memory_records(self, memory_records: u64) -> Self {
+        GradientDescent { memory_records: Some(memory_records), ..self }
+    }
+
+    /// Takes Spark's step against the sum of `count` gradients.
+    fn descend(&self, model: &mut LinearModel, gradient: Vec<f64>, count: u64, pass: Pass) {
+        let step = self.step_size / f64::from(pass.number).sqrt();
+        for (weight, sum) in model.weights.iter_mut().zip(gradient) {
+            let change = step * (sum / count as f64);
+            *weight = match self.penalty {
+                Penalty::L2(strength) => *weight * (1.0 - step * strength) - change,
+                Penalty::L1(strength) => {
+                    (*weight - change) - (*weight - change).clamp(-step * strength, step * strength)
+                }
+            };
+        }
+    }
+
+    /// Minimizes the loss of the remembered records and of `count` new ones, and returns it.
+    fn refit(&self, model: &mut LinearModel, mut terms: Vec<f64>, count: u64, memory: u64) -> AdaptiveWeights {
+        let (means, records) = AdaptiveWeights::of(model, terms.len()).map(AdaptiveWeights::means).unwrap_or_default();
+        if records == 0.0 && model.link == Link::Logistic {
+            quadratic::add_prior(&mut terms, model.weights.len());
+        }
+        let kept = records * libm::exp(-(count as f64) / memory as f64);
+        let all = kept + count as f64;
+        add_scaled(&mut terms, kept, &means);
+        terms.iter_mut().for_each(|term| *term /= all);
+        quadratic::minimize(&terms, self.penalty, &mut model.weights);
+        AdaptiveWeights::of_means(terms, all.min(memory as f64))
+    }
 }
 
 impl<X: Features> Learner<Labeled<X>> for GradientDescent {
     type Model = LinearModel;
-    /// The sum of the gradients, their number, and what draws the sample.
+    /// The sum of the gradients (with `memory_records`, of the losses), their number, and what draws the sample.
     type Partial = (Vec<f64>, u64, Random);
 
     fn describe(&self) -> String {
-        let GradientDescent { link, features, step_size, iterations, tolerance, penalty, fraction, seed, weights } =
-            self;
+        let GradientDescent {
+            link, features, step_size, iterations, tolerance, penalty, fraction, seed, weights, ..
+        } = self;
+        let memory = self.memory_records.map(|records| format!(", memory {records}")).unwrap_or_default();
         format!(
             "gradient descent, {link:?}, {features} features, step {step_size}, {iterations} iterations, tolerance {tolerance}, \
-             {penalty:?}, fraction {fraction}, seed {seed}, weights {}",
+             {penalty:?}, fraction {fraction}, seed {seed}, weights {}{memory}",
             weights.as_deref().map_or_else(|| "0".to_owned(), hash)
         )
     }
@@ -114,6 +158,12 @@ impl<X: Features> Learner<Labeled<X>> for GradientDescent {
         require(self.tolerance >= 0.0, "tolerance must not be negative")?;
         require(strength >= 0.0 && strength.is_finite(), "the penalty must be finite and not negative")?;
         require(self.fraction > 0.0 && self.fraction <= 1.0, "the fraction of sample must be above 0 and at most 1")?;
+        if let Some(records) = self.memory_records {
+            let most = quadratic::MAX_FEATURES;
+            require(records >= 2, "memory_records must be at least 2")?;
+            require(self.features <= most, format!("memory_records allows {most} features: use Regression for more"))?;
+            require(self.fraction == 1.0, "memory_records needs all records: remove sample")?;
+        }
         let mut model = LinearModel::zero(self.link, self.features)?;
         if let Some(weights) = &self.weights {
             let fits = weights.len() == self.features && all_finite(weights);
@@ -128,11 +178,15 @@ impl<X: Features> Learner<Labeled<X>> for GradientDescent {
     }
 
     fn begin(&self, model: &LinearModel, random: Random) -> Self::Partial {
-        (vec![0.0; model.weights.len()], 0, random.fork(self.seed))
+        let features = model.weights.len();
+        (vec![0.0; self.memory_records.map_or(features, |_| quadratic::size(features))], 0, random.fork(self.seed))
     }
 
     fn add(&self, model: &LinearModel, (gradient, count, random): &mut Self::Partial, record: &Labeled<X>) {
-        if self.fraction == 1.0 || random.unit() < self.fraction {
+        if self.memory_records.is_some() {
+            quadratic::add(gradient, model, record.features(), record.label);
+            *count += 1;
+        } else if self.fraction == 1.0 || random.unit() < self.fraction {
             let predicted = model.link.predict(dot(&model.weights, record.features()) + model.intercept);
             add_scaled(gradient, predicted - record.label, record.features());
             *count += 1;
@@ -144,26 +198,24 @@ impl<X: Features> Learner<Labeled<X>> for GradientDescent {
         first.1 += second.1;
     }
 
-    fn apply(&self, model: &mut LinearModel, (gradient, count, _): Self::Partial, pass: Pass) -> Next {
+    fn apply(&self, model: &mut LinearModel, (sums, count, _): Self::Partial, pass: Pass) -> Next {
         if count == 0 {
             return Next::Again;
         }
-        let (before, step) = (model.weights.clone(), self.step_size / f64::from(pass.number).sqrt());
-        for (weight, sum) in model.weights.iter_mut().zip(gradient) {
-            let change = step * (sum / count as f64);
-            *weight = match self.penalty {
-                Penalty::L2(strength) => *weight * (1.0 - step * strength) - change,
-                Penalty::L1(strength) => {
-                    (*weight - change) - (*weight - change).clamp(-step * strength, step * strength)
-                }
-            };
-        }
-        let limit = self.tolerance * dot(&model.weights, &model.weights).sqrt().max(1.0);
-        if pass.number > 1 && squared_distance(&before, &model.weights).sqrt() < limit {
-            Next::Done
+        let before = model.weights.clone();
+        let remembered = if let Some(memory) = self.memory_records {
+            Some(self.refit(model, sums, count, memory))
         } else {
-            Next::Again
+            self.descend(model, sums, count, pass);
+            None
+        };
+        let limit = self.tolerance * dot(&model.weights, &model.weights).sqrt().max(1.0);
+        let has_settled = pass.number > 1 && squared_distance(&before, &model.weights).sqrt() < limit;
+        if !has_settled && pass.number < self.iterations {
+            return Next::Again;
         }
+        model.adaptive = remembered.or_else(|| model.adaptive.take());
+        Next::Done
     }
 
     fn is_finite(&self, model: &LinearModel) -> bool {

@@ -2,6 +2,7 @@
 
 mod adaptive;
 mod descent;
+mod quadratic;
 
 use millpond::Result;
 use serde::{Deserialize, Serialize};
@@ -32,7 +33,7 @@ pub struct LinearModel {
     link: Link,
     weights: Vec<f64>,
     intercept: f64,
-    /// What [`Regression`] continues from.
+    /// What [`Regression`] continues from, or what [`GradientDescent`] remembers.
     adaptive: Option<AdaptiveWeights>,
 }
 

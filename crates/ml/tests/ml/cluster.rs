@@ -216,3 +216,23 @@ fn doubt_skipped_model() {
         running.stop().unwrap();
     }
 }
+
+#[test]
+fn versions_that_one_batch_replaces_are_not_reported_as_skipped() {
+    let (application, topic) = (Application::new(), Topic::default());
+    let deploy = Deploy::new("model", stump(1)).unwrap().through(topic.clone());
+    let versions = [2, 3].map(|number| {
+        let (file, name) = (stump(number), format!("model-model-{number:06}"));
+        let _ = application.storage.checkpoints.write_once(name.as_ref(), file.as_bytes()).unwrap();
+        let version = deploy.version_of(file.as_bytes());
+        topic.push(
+            serde_json::json!({ "model": "model", "number": number, "version": version, "bytes": file.len() })
+                .to_string(),
+        );
+        version
+    });
+    let running = application.open("a", Box::new(move |values| scores(values, &deploy))).unwrap().start().unwrap();
+    wait_until(&|| all_have(&running, &versions[1]));
+    assert!(running.doubts().is_empty(), "{:?}", running.doubts());
+    running.stop().unwrap();
+}

@@ -216,6 +216,9 @@ fn invalid_parameters_are_named() {
     fn refusal(learner: impl Learner<Example>) -> String {
         learner.initial().err().unwrap().to_string()
     }
+    assert!(refusal(GradientDescent::linear(257).memory_records(9)).contains("256 features"));
+    assert!(refusal(GradientDescent::linear(2).memory_records(9).sample(0.5, 1)).contains("remove sample"));
+    assert!(refusal(KMeans::new(4096, 64).random_centers(1.0).reseed()).contains("without reseed()"));
     assert!(refusal(KMeans::new(0, 2)).contains("0 clusters"));
     assert!(refusal(KMeans::new(4096, 64)).contains("too slow"));
     assert!(refusal(KMeans::new(usize::MAX, 2)).contains("their product"));

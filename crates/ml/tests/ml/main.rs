@@ -9,6 +9,7 @@ mod learners;
 mod models;
 mod orders_reference;
 mod parity;
+mod remembering;
 mod restarts;
 mod river_reference;
 mod rows;

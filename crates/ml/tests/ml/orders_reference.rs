@@ -92,7 +92,7 @@ fn regression(case: &Case, input: &[&[Row]], partitions: usize) -> f64 {
 }
 
 /// This learner leaves the scaling and the intercept to its user.
-fn descent(case: &Case, input: &[&[Row]], partitions: usize) -> f64 {
+fn descent<const REMEMBERS: bool>(case: &Case, input: &[&[Row]], partitions: usize) -> f64 {
     let scales = Vec::from_iter((0..case.width()).map(|at| {
         let center = mean(case.rows.iter().map(|row| row[at]));
         (center, mean(case.rows.iter().map(|row| (row[at] - center).powi(2))).sqrt())
@@ -102,14 +102,16 @@ fn descent(case: &Case, input: &[&[Row]], partitions: usize) -> f64 {
         Labeled { features: features.chain([1.0]).collect(), label: label(row) }
     };
     let new = if case.task == "linear" { GradientDescent::linear } else { GradientDescent::logistic };
-    let model = train(&new(case.width() + 1), input, partitions, scaled);
+    let learner = new(case.width() + 1);
+    let learner = if REMEMBERS { learner.memory_records(1_000_000) } else { learner };
+    let model = train(&learner, input, partitions, scaled);
     case.error(|row| model.predict(&scaled(row).features).unwrap())
 }
 
 /// Some seeds end in a local optimum on any order, so this is the mean of many.
 fn kmeans(case: &Case, input: &[&[Row]], partitions: usize) -> f64 {
     mean((0..50_u32).map(|seed| {
-        let clusters = train(&KMeans::new(3, case.width()).seed(seed.into()), input, partitions, example);
+        let clusters = train(&KMeans::new(3, case.width()).seed(seed.into()).reseed(), input, partitions, example);
         mean(case.held.iter().map(|row| {
             let center = &clusters.centers()[clusters.nearest(&example(row).features).unwrap()];
             center.iter().zip(row).map(|(a, b)| (a - b).powi(2)).sum::<f64>().sqrt()
@@ -162,17 +164,13 @@ fn a_regression_is_near_river_in_every_order() {
     assert_near_river(&["linear", "logistic"], regression, &[1, 16]);
 }
 
-/// A known fault: Spark's rule converges too slowly, and forgets earlier batches.
 #[test]
-#[should_panic(expected = "River is better in 16 cases")]
-fn gradient_descent_is_not_yet_near_river_in_every_order() {
-    assert_near_river(&["linear", "logistic"], descent, &[4]);
+fn gradient_descent_is_near_river_in_every_order() {
+    assert_near_river(&["linear", "logistic"], descent::<true>, &[4]);
 }
 
-/// A known fault: the first centers are all from the first classes.
 #[test]
-#[should_panic(expected = "River is better in 4 cases")]
-fn kmeans_is_not_yet_near_river_in_every_order() {
+fn kmeans_is_near_river_in_every_order() {
     assert_near_river(&["kmeans"], kmeans, &[1, 16]);
 }
 
@@ -183,7 +181,8 @@ fn the_partitions_of_a_batch_do_not_matter_to_a_regression() {
 
 #[test]
 fn the_partitions_of_a_batch_do_not_matter_to_gradient_descent() {
-    assert_near_shuffled(&["linear", "logistic"], descent, &[16]);
+    assert_near_shuffled(&["linear", "logistic"], descent::<false>, &[16]);
+    assert_near_shuffled(&["linear", "logistic"], descent::<true>, &[16]);
 }
 
 #[test]
