@@ -133,7 +133,7 @@ pub use notable::{Measure, NotableKey};
 pub use operator::{Operator, PartitionGuard};
 pub use options::{StateBackend, StoreOptions};
 pub use partition::Partition;
-pub use prefetch::prefetch_key;
+pub use prefetch::{prefetch_heap, prefetch_key};
 pub use reader::StateReader;
 pub use schema::Schema;
 pub use slot::{KeyBlock, Slot};

@@ -29,7 +29,7 @@ fn prefetch_lines(start: *const u8, bytes: usize, alignment: usize) {
     }
 }
 
-/// Asks the processor to load the bytes of a `String` or a `Vec<u8>`. Does nothing for keys of other types.
+/// Asks the processor to load the bytes of a `String` or a `Vec<u8>`. For other types, it is [`prefetch_heap`].
 ///
 /// The keys of a batch were allocated long before, by other threads. Call it for some hundred keys before they are read.
 ///
@@ -42,13 +42,52 @@ fn prefetch_lines(start: *const u8, bytes: usize, alignment: usize) {
 /// ```
 #[inline(always)]
 pub fn prefetch_key<K: Any>(key: &K) {
-    let key: &dyn Any = key;
-    if let Some(text) = key.downcast_ref::<String>() {
+    let any: &dyn Any = key;
+    if let Some(text) = any.downcast_ref::<String>() {
         prefetch(text.as_bytes());
-    } else if let Some(bytes) = key.downcast_ref::<Vec<u8>>() {
+    } else if let Some(bytes) = any.downcast_ref::<Vec<u8>>() {
         prefetch(bytes.as_slice());
+    } else {
+        prefetch_heap(key);
     }
 }
+
+/// Asks the processor to load what a value of any type has on the heap: the line at each of its first words that looks like an address.
+/// A wrong guess costs a few cycles. Only x86-64 does this.
+///
+/// ```
+/// let bid = (7_u64, "a text that is copied or dropped soon".to_owned());
+/// millpond_state::prefetch_heap(&bid);
+/// ```
+#[inline(always)]
+pub fn prefetch_heap<T>(value: &T) {
+    if const { std::mem::needs_drop::<T>() && align_of::<T>() >= align_of::<usize>() } {
+        follow_words(value);
+    }
+}
+
+#[cfg(target_arch = "x86_64")]
+#[inline]
+fn follow_words<T>(value: &T) {
+    let (words, mut offset) = (std::ptr::from_ref(value), 0);
+    while offset + size_of::<usize>() <= size_of::<T>() && offset < LARGEST_BYTES {
+        let word: usize;
+        // SAFETY: The word lies inside of the borrowed value. It may be padding, which assembly may read although Rust may not, and it
+        // is used only for a hint.
+        unsafe {
+            std::arch::asm!("mov {}, [{} + {}]", lateout(reg) word, in(reg) words, in(reg) offset, options(nostack, readonly, preserves_flags));
+        }
+        // Linux has the heap in the upper half of a process's addresses, and the allocator's header precedes the content.
+        if word >> 46 == 1 {
+            prefetch_line((word - 8) as *const u8);
+            prefetch_line((word - 8 + LINE_BYTES) as *const u8);
+        }
+        offset += size_of::<usize>();
+    }
+}
+
+#[cfg(not(target_arch = "x86_64"))]
+fn follow_words<T>(_: &T) {}
 
 #[inline(always)]
 #[allow(unused_variables, reason = "other processors do without")]

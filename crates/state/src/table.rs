@@ -4,7 +4,7 @@
 use crate::hash;
 use crate::index::KeyIndex;
 use crate::key::KeyBytes;
-use crate::prefetch::{AHEAD, prefetch};
+use crate::prefetch::{AHEAD, prefetch, prefetch_heap};
 use crate::undo::Undo;
 
 /// The slot contains an entry.
@@ -37,6 +37,16 @@ pub(crate) struct Entries<V> {
     pub(crate) undo: Vec<Undo<V>>,
 }
 
+impl<V> Drop for Entries<V> {
+    /// A stop and a recovery wait for this, and most of it is waiting for memory.
+    fn drop(&mut self) {
+        for later in AHEAD..if std::mem::needs_drop::<V>() { self.all.len() } else { 0 } {
+            prefetch_heap(&self.all[later].value);
+            self.all[later - AHEAD].value = None;
+        }
+    }
+}
+
 /// [`Entries`] of any type.
 pub(crate) trait Slab: Send {
     fn len(&self) -> usize;
@@ -44,6 +54,8 @@ pub(crate) trait Slab: Send {
     fn head(&self, position: usize) -> &Entry<dyn Send>;
     /// Prefetches an entry if it exists, without what it has on the heap.
     fn prefetch(&self, position: u32);
+    /// Reads an entry if it exists, and prefetches what its value has on the heap.
+    fn prefetch_heap(&self, position: u32);
     /// Puts an entry without a value in place of another, or after the last.
     fn set(&mut self, position: usize, key: KeyBytes, shard: u16, flags: u8);
     /// Moves the occupied entries to the front, in place, so that an eviction does not need the memory that it is meant to free.
@@ -65,6 +77,13 @@ impl<V: Send + 'static> Slab for Entries<V> {
     fn prefetch(&self, position: u32) {
         if let Some(entry) = self.all.get(position as usize) {
             prefetch(entry);
+        }
+    }
+
+    #[inline]
+    fn prefetch_heap(&self, position: u32) {
+        if let Some(entry) = self.all.get(position as usize) {
+            prefetch_heap(&entry.value);
         }
     }
 

@@ -113,7 +113,12 @@ impl Core {
         for _ in 0..PORTION_SLOTS {
             let Some(slot) = unsaved.next().filter(|_| unsaved.rows.encoded_bytes() < limit_bytes) else { break };
             unsaved.after(2 * AHEAD).into_iter().for_each(|later| self.table.entries.prefetch(later));
-            unsaved.after(AHEAD).into_iter().for_each(|later| self.table.prefetch_key(later as usize));
+            if let Some(later) = unsaved.after(AHEAD) {
+                self.table.prefetch_key(later as usize);
+                if !operator.flat {
+                    self.table.entries.prefetch_heap(later);
+                }
+            }
             let entry = &mut self.table.entries[slot as usize];
             if unsaved.has(entry.flags) {
                 let outcome = unsaved.encode(entry, &self.form);

@@ -3,13 +3,15 @@
 use std::iter::Sum;
 use std::sync::Arc;
 
-use millpond_state::{Partition, Slot};
+use millpond_state::{Partition, Slot, prefetch_heap};
 
 use crate::rdd::Value;
 use millpond_connector::error::Result;
 
 /// The end of the values of a key.
 pub(super) const END: u32 = u32::MAX;
+/// How many keys ahead the first value is prefetched.
+const GROUPS_AHEAD: usize = 4;
 
 /// A key with new values: its first and its last value.
 pub(super) struct Group {
@@ -73,6 +75,7 @@ impl<V> Iterator for Values<'_, V> {
         }
         let at = self.at as usize;
         self.at = self.next[at];
+        self.all.get(self.at as usize).into_iter().for_each(prefetch_heap);
         self.all[at].take()
     }
 }
@@ -126,6 +129,10 @@ impl<K, V, S: Value> Updates<'_, K, V, S> {
         let mut made = Updated::of(Vec::with_capacity(self.groups.len()));
         for (position, (group, key)) in self.groups.iter().zip(self.keys).enumerate() {
             self.state.prefetch_after(self.slots, position);
+            self.groups
+                .get(position + GROUPS_AHEAD)
+                .into_iter()
+                .for_each(|later| prefetch_heap(&self.values[later.first as usize]));
             let new = Values { all: self.values, next: self.next, at: group.first };
             let stored = self.state.get_mut(self.slots[position]);
             let had_state = stored.is_some();

@@ -146,9 +146,9 @@ impl<'a> Payload<'a> {
         Ok(ids::decode(self.ids)?.into_iter().map(|(_, id)| id))
     }
 
-    /// Takes a flag for each id from the front of `repeated`, and leaves out the records whose flag is set.
+    /// Takes a flag for each id from the front of `repeated`, and leaves out the records whose flag is set. If none is, they all stay.
     pub(crate) fn without(mut self, repeated: &mut &[bool]) -> Result<Self> {
-        if !repeated.is_empty() {
+        if repeated.contains(&true) {
             let indexes = ids::decode(self.ids)?.into_iter().map(|(index, _)| index);
             self.repeated = indexes.filter(|_| repeated.split_off_first() == Some(&true)).collect();
         }

@@ -1,6 +1,7 @@
 //! The settings of a context, with defaults and limits.
 
 use std::path::PathBuf;
+use std::sync::LazyLock;
 use std::time::Duration;
 
 use millpond_connector::doubt::{Doubts, Edition};
@@ -153,7 +154,10 @@ impl Settings {
     }
 
     pub(crate) fn threads(&self) -> usize {
-        self.threads.unwrap_or_else(|| std::thread::available_parallelism().map_or(1, usize::from))
+        // Counting them reads several files.
+        static PROCESSORS: LazyLock<usize> =
+            LazyLock::new(|| std::thread::available_parallelism().map_or(1, usize::from));
+        self.threads.unwrap_or_else(|| *PROCESSORS)
     }
 
     /// Returns an error that names the stateful operators if no directory is set.

@@ -1,6 +1,6 @@
 //! Finds the states of many keys at once.
 
-use millpond_state::{KeyBlock, PartitionGuard, Slot, hash, prefetch_key};
+use millpond_state::{KeyBlock, PartitionGuard, Slot, hash, prefetch_heap, prefetch_key};
 
 use crate::rdd::{Bucket, Key, Keyed, Value};
 use millpond_connector::error::Result;
@@ -54,7 +54,10 @@ pub(crate) fn find<K: Key, V, S: Value>(
 ) -> Result<()> {
     let codec = *state.key_codec();
     for together in records.chunks(KeyBlock::KEYS) {
-        together.iter().for_each(|record| prefetch_key(&record.key));
+        together.iter().for_each(|record| {
+            prefetch_key(&record.key);
+            prefetch_heap(&record.value);
+        });
         together.iter().try_for_each(|record| block.push_with(&codec, record.hash, &record.key))?;
         state.slots(block, slots);
     }

@@ -87,13 +87,13 @@ impl Search {
     /// Continues the search until the partition's salt is found. Salts found for other partitions are kept.
     fn salt(&mut self, row: &[u8], keys: &PartitionKeys) -> Result<u32> {
         let PartitionKeys { partition, partitions, shards, .. } = *keys;
-        let mut key = row.to_vec();
+        let mut key = Vec::new();
         while self.by_partition[partition] == UNKNOWN {
             if self.next == UNKNOWN {
                 let message = format!("no key was found that lies in partition {partition} of {partitions}");
                 return Err(Error::new(ErrorKind::Restart, message));
             }
-            key.truncate(row.len());
+            row.clone_into(&mut key);
             codec::encode(&self.next, &mut key)?;
             let met = &mut self.by_partition[hash::partition_of(hash::key_hash(&key), shards, partitions)];
             *met = self.next.min(*met);

@@ -17,8 +17,10 @@ use crate::rdd::RddEnv;
 use millpond_connector::error::{Error, ErrorKind, Result};
 use millpond_state::{Operator, PartitionGuard, Slot};
 
-/// Size at which a chunk is full. Adding an entry copies at most about this much.
+/// Size at which a chunk is full.
 const CHUNK_BYTES: usize = 4096;
+/// Size from which a later batch begins a new chunk, because it would have to copy this one for its undo log.
+const CONTINUED_BYTES: usize = 512;
 
 /// Number of bucket heads read together.
 const HEADS: usize = 4096;
@@ -212,14 +214,14 @@ impl Times {
         entries: &[u8],
     ) -> Result<()> {
         let (mut more, mut slot) = (before, tail);
+        if self.chunk(tail).is_some_and(|chunk| chunk.keys.len() >= CONTINUED_BYTES) {
+            slot = self.next_chunk(generation, bucket, &mut more)?;
+        }
         let mut chunk = self.take_chunk(slot).unwrap_or(Chunk { earliest_ms, ..Chunk::default() });
         for key in keys(entries) {
             if chunk.keys.len() >= CHUNK_BYTES {
                 self.rows.put(slot, Some(Row::Chunk(std::mem::take(&mut chunk))));
-                more += 1;
-                slot = self.slot(generation, bucket, more)?;
-                // This chunk does not exist yet, but its slot must be loaded.
-                self.rows.load_misses()?;
+                slot = self.next_chunk(generation, bucket, &mut more)?;
             }
             push_key(&mut chunk.keys, key);
         }
@@ -231,6 +233,14 @@ impl Times {
             self.rows.put(head, Some(Row::Chunk(first)));
         }
         Ok(())
+    }
+
+    fn next_chunk(&mut self, generation: u32, bucket: u64, more: &mut u32) -> Result<Slot> {
+        *more += 1;
+        let slot = self.slot(generation, bucket, *more)?;
+        // This chunk does not exist yet, but its slot must be loaded.
+        self.rows.load_misses()?;
+        Ok(slot)
     }
 
     fn take_chunk(&mut self, slot: Slot) -> Option<Chunk> {
