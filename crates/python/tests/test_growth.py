@@ -33,6 +33,17 @@ def test_a_postgres_source_continues_its_slot_and_its_table(site, postgres):
     assert psql(postgres, "SELECT count(*) FROM pg_replication_slots") == ["1"]
 
 
+def test_split_transactions(site, postgres):
+    psql(postgres, "CREATE TABLE payments (id serial PRIMARY KEY)")
+    for stage, (tasks, app) in enumerate(site.growing("store", 1), 1):
+        psql(postgres, "INSERT INTO payments DEFAULT VALUES")
+        changes = app.source("payments", mp.PostgresSource(postgres, "payments", through=site.through(tasks)))
+        site.write(changes.filter(lambda change: change.kind in ("copied", "insert")).map(lambda change: change.row["id"]))
+        with app.start() as running:
+            site.results(running, stage)
+            assert ("split_transactions" in [doubt.name for doubt in running.doubts()]) == (stage == 2)
+
+
 def test_a_channel_keeps_its_name_and_its_ids(site):
     for stage, (tasks, app) in enumerate(site.growing("store", 1, 2), 1):
         numbers = mp.Channel(through=site.through(tasks), id_retention=3600)

@@ -111,6 +111,22 @@ fn a_missing_task_holds_back_only_what_is_computed_over_all_tasks() {
 }
 
 #[test]
+fn doubt_lagging_shuffle() {
+    for (rate, is_gathered) in [(UNLIMITED, false), (20, false), (20, true)] {
+        let mut app = Application::new(2, rate, move |pairs, out| {
+            let pairs = pairs.flat_map_values(|one| [one; 200]);
+            let pairs = if is_gathered { pairs.gather("keys") } else { pairs.shuffle("keys") };
+            summed(pairs.reduce_by_key_and_window("counts", add, seconds(4), seconds(4)), out, |pairs| pairs)
+        });
+        app.start(0..2);
+        app.write([(7, 1)]);
+        app.tick_until("all records", || app.output("out").iter().any(|sum| sum.1 == 200));
+        let mut doubts = app.running.values().flat_map(|(running, _)| running.doubts());
+        assert_eq!(doubts.any(|raised| raised.doubt == Doubt::LAGGING_SHUFFLE), rate == 20 && !is_gathered);
+    }
+}
+
+#[test]
 fn what_the_tasks_have_combined_is_merged_after_the_shuffle() {
     let sums: [fn(Pairs<'_>) -> Pairs<'_>; 4] = [
         |pairs| pairs.reduce_by_key(add).clone().shuffle("keys"),

@@ -11,7 +11,7 @@ pub(crate) struct Limits {
     pub(crate) blocks_waiting: usize,
     pub(crate) max_rate: Option<u64>,
     /// Returns whether a position of the receiver is inside a transaction.
-    pub(crate) is_unfinished: fn(&[u8]) -> bool,
+    pub(crate) is_unfinished: Option<fn(&[u8]) -> bool>,
     /// The receiver has stored what its input had when this was last cleared. `None`: it cannot tell.
     pub(crate) is_loaded: Option<Arc<AtomicBool>>,
 }
@@ -24,7 +24,7 @@ impl Default for Limits {
             group_bytes: 8 << 20,
             blocks_waiting: 10,
             max_rate: None,
-            is_unfinished: |_| false,
+            is_unfinished: None,
             is_loaded: None,
         }
     }

@@ -276,7 +276,7 @@ impl<R: Receiver, T> ReceiverSource<R, T> {
     /// until one follows whose position is not. Has no effect with [`through`](Self::through).
     #[doc(hidden)]
     pub fn whole_transactions(self, is_unfinished: fn(&[u8]) -> bool) -> Self {
-        self.limit(|limits| limits.is_unfinished = is_unfinished)
+        self.limit(|limits| limits.is_unfinished = Some(is_unfinished))
     }
 
     /// Makes joins wait until the receiver sets `flag`, and batches have what it has stored by then. For connectors.

@@ -293,7 +293,7 @@ impl State {
     /// Lets a durable block wait for its batch.
     fn track(&mut self, id: BlockId, block: Waiting, payload: Option<Arc<[u8]>>) {
         let positions = super::positions::decode(&block.position).unwrap_or_default();
-        if positions.iter().any(|(_, position)| (self.limits.is_unfinished)(position)) {
+        if self.limits.is_unfinished.is_some_and(|is| positions.iter().any(|(_, position)| is(position))) {
             // The rest of the transaction needs room in the budget. The batch reads this block from the log.
             self.give_back(payload.map_or(0, |payload| payload.len() as u64));
             self.tracker.add_unfinished(id, block);

@@ -52,6 +52,10 @@ trait Relayed: Source {
 
 impl<R: Receiver, T: Send + 'static> Relayed for ReceiverSource<R, T> {
     fn start_through(&mut self, relay: &dyn Relay, start: SourceStart) -> Result<()> {
+        if self.limits.is_unfinished.is_some() {
+            Doubt::SPLIT_TRANSACTIONS
+                .raise("a batch takes its records from the topic, and can end inside of a transaction")?;
+        }
         let (mut writer, mut stored) = relay.exclusive_writer(&start.application)?;
         if let Some(inherited) = start.positions.as_deref().filter(|_| stored.is_empty()) {
             stored = match inherited {

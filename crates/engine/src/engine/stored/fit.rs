@@ -76,7 +76,8 @@ pub(crate) fn check_removable(
 pub(crate) fn not_removed(kind: &str, name: &str, what: &str) -> Error {
     let name = of_view(name).map_or(name, |(view, _)| view);
     Error::configuration(format!(
-        "{kind} `{name}` {what}. Put it back, or say that it was removed on purpose: .removed({name:?}) {ON_THE_BUILDER}"
+        "{kind} `{name}` {what}. If it has another name now, call .renamed({name:?}, new_name). Otherwise put it back, or say that it was \
+         removed on purpose: .removed({name:?}) {ON_THE_BUILDER}"
     ))
 }
 

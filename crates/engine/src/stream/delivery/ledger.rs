@@ -9,6 +9,8 @@ use super::label::Sender;
 /// A task that has skipped batches gets as much time, up to this, to fetch what has waited for it. All readers then deliver that in the
 /// same batch, and so into the same window.
 const RETURN_MS: u64 = 3000;
+/// The time that a commit and a fetch may take before a reader counts as lagging.
+const LAG_MS: u64 = 1000;
 
 /// What a shuffle has received and not delivered (docs/formats-state.md).
 #[derive(Debug, Default, Serialize, Deserialize)]
@@ -52,6 +54,21 @@ pub(super) struct Member<'a> {
     pub(super) ledger: &'a mut Ledger,
 }
 
+/// Returns when a batch is due whose writer has ended it, or has skipped it and ended a later one.
+fn due_ms(time_ms: u64, end_ms: u64) -> u64 {
+    end_ms + (end_ms - time_ms).min(RETURN_MS)
+}
+
+impl Member<'_> {
+    /// Returns whether readers must deliver a complete batch at the same time, and others may have done so well before.
+    pub(super) fn lags(&self, time_ms: u64) -> bool {
+        let ends = self.ledger.ends();
+        let ends = (0..self.awaited).filter_map(|writer| ends.range((writer, time_ms)..=(writer, u64::MAX)).next());
+        let last_ms = ends.map(|(_, end_ms)| due_ms(time_ms, *end_ms)).max();
+        last_ms.is_some_and(|due_ms| (due_ms + LAG_MS + 1..u64::MAX).contains(&self.settled_ms))
+    }
+}
+
 /// Returns the batches to deliver. Those of a writer stay in order. No later time follows once they have `limit_bytes` of stored records.
 pub(super) fn complete(group: &mut [Member<'_>], limit_bytes: u64) -> Vec<Sender> {
     let ends: BTreeMap<u64, _> = group.iter().map(|member| (member.id, member.ledger.ends())).collect();
@@ -60,10 +77,8 @@ pub(super) fn complete(group: &mut [Member<'_>], limit_bytes: u64) -> Vec<Sender
     };
     let has_ended = |id: &u64, sender| !ends.contains_key(id) || first_end(id, sender).is_some();
     let is_ready = |member: &Member<'_>, sender: Sender| {
-        first_end(&member.id, sender).is_some_and(|end_ms| {
-            let skipped_ms = end_ms - sender.0;
-            skipped_ms == 0 || end_ms + skipped_ms.min(RETURN_MS) <= member.settled_ms
-        })
+        first_end(&member.id, sender)
+            .is_some_and(|end_ms| end_ms == sender.0 || due_ms(sender.0, end_ms) <= member.settled_ms)
     };
     let parts =
         |sender: Sender| group.iter().filter_map(move |member| Some((member, member.ledger.parts.get(&sender)?)));

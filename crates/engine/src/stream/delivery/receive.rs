@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, PoisonError, RwLock, RwLockReadGuard, RwLockWriteGuard};
 
 use millpond_connector::cluster::Shuffled;
+use millpond_connector::doubt::{Doubt, Doubts};
 use millpond_connector::error::Result;
 use millpond_connector::rules::Rules;
 use millpond_connector::time::BatchTime;
@@ -125,11 +126,23 @@ impl Shuffles {
         }
         // A missed batch has no input.
         let limit_bytes = if run.is_missed { 0 } else { limit_bytes };
-        let complete =
-            groups.into_iter().map(|(group, mut members)| (group, ledger::complete(&mut members, limit_bytes)));
-        let complete: BTreeMap<_, _> = complete.collect();
+        let (mut complete, mut lagging) = (BTreeMap::new(), BTreeSet::new());
+        for (group, mut members) in groups {
+            let senders = ledger::complete(&mut members, limit_bytes);
+            if let Some((oldest_ms, _)) = senders.first().filter(|_| group.is_some()) {
+                lagging.extend(members.iter().filter(|member| member.lags(*oldest_ms)).map(|member| member.id));
+            }
+            complete.insert(group, senders);
+        }
         let delivered = arrivals.into_iter().enumerate().map(|(shuffle, arrival)| {
             let by_time = arrival.deliver(&complete[&links.group(shuffle)], run.env.batch.as_ms())?;
+            let Ends { id, inbox, .. } = &ends[shuffle];
+            if lagging.contains(id) && links.readers(shuffle) > 1 && by_time.values().any(|records| !records.is_empty())
+            {
+                let detail =
+                    "records arrive late in this task, and other tasks may have put theirs into an earlier window";
+                Doubts::here().at(&*inbox.shuffle).note(Doubt::LAGGING_SHUFFLE, 1, detail);
+            }
             Ok(by_time.into_iter().map(|(time_ms, records)| (time_ms, Arc::new(records))).collect())
         });
         delivered.collect()
