@@ -111,6 +111,66 @@ def test_a_function_that_hangs_is_named_with_its_stack_and_its_records(caplog):
         released.set()
 
 
+def test_code_that_blocks_the_loop_of_calls_is_named_with_its_stack(caplog):
+    (app, channel, words), released = application(), threading.Event()
+
+    async def ask_without_await(_):
+        return released.wait(LIMIT_SECONDS)
+
+    words.map_async("risk", str, ask_without_await, mp.Calls(timeout=0.2)).sink("out", mp.FileSink("out", format="json"))
+    with app.start():
+        channel.push_blocking("stuck")
+        until("the stack", lambda: "in ask_without_await" in caplog.text)
+        released.set()
+
+
+def test_a_function_that_hangs_after_an_outage_is_named(caplog):
+    (app, channel, words), store, released = application(console="127.0.0.1:0"), Store(), threading.Event()
+
+    def hang_once_it_is_back(_):
+        return store.is_away or released.wait(LIMIT_SECONDS)
+
+    words.map(hang_once_it_is_back).sink("out", mp.TransactionalSink(lambda: store))
+    with app.start():
+        store.is_away = True
+        channel.push_blocking("a")
+        until("the outage", lambda: "sink `out`" in verdict())
+        store.is_away = False
+        until("the stack", lambda: "in hang_once_it_is_back" in caplog.text)
+        assert "operator `" in verdict()
+        released.set()
+
+
+def test_a_read_during_a_replay_does_not_wait_for_the_batch_after_it():
+    app, channel, words = application(checkpoint_interval=3600)
+    replaying, is_asked = threading.Event(), threading.Event()
+
+    async def look_up(word):
+        if word == "b":
+            is_asked.set()
+            raise ConnectionError("refused")
+
+    def slow_in_replay(pair):
+        time.sleep(0.5 * replaying.is_set())
+        return pair[0]
+
+    counts = words.map_async("risk", str, look_up).map(slow_in_replay).running_count("counts").served()
+    counts.sink("out", mp.FileSink("out"))
+    running = app.start()
+    channel.push_blocking("a")
+    processed(running)
+    channel.push_blocking("b")
+    assert is_asked.wait(LIMIT_SECONDS)
+    replaying.set()
+    try:
+        for _ in range(10):
+            running.stop()
+            running = app.start()
+            assert running.state(counts).get("a") == 1
+    finally:
+        running.stop()
+
+
 def test_no_awaitable_needs_a_thread_of_the_executor():
     app, channel, words = application()
     counts = words.running_count("counts")

@@ -39,3 +39,25 @@ fn a_limit_of_the_program_ends_the_wait() {
     server.set_down(true);
     assert_has(&life.error(&[(1, 1)]), &["sink `out`", "it is down"]);
 }
+
+#[test]
+fn the_console_names_the_sink_that_is_away_now() {
+    let (bench, servers) = (Bench::new(), [("a", Server::default()), ("b", Server::default())]);
+    let life = Life::start(&bench, &|pairs| {
+        servers
+            .iter()
+            .for_each(|(name, server)| pairs.clone().sink(name, Store(bench.collection.sink(), server.clone())));
+    });
+    servers[0].1.set_down(true);
+    life.begin(&[(1, 1)]);
+    let awaits = |sink| {
+        until(sink, || {
+            bench.clock.advance(milliseconds(50));
+            verdict(&life.running).contains(sink)
+        })
+    };
+    awaits("sink `a`");
+    servers[1].1.set_down(true);
+    servers[0].1.set_down(false);
+    awaits("sink `b`");
+}

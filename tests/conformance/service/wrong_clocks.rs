@@ -55,22 +55,36 @@ fn windows_close_after_a_step_forward() {
     });
 }
 
+fn reminders(pairs: Pairs<'_>) -> DStream<'_, u64> {
+    let remind = |_, key: &u64, at_ms: Option<u64>, state: &mut State<'_, u8>| {
+        state.update(0);
+        at_ms.into_iter().for_each(|at_ms| state.set_timer(at_ms));
+        at_ms.is_none().then_some(*key)
+    };
+    pairs.map_with_state("reminders", remind).timers()
+}
+
+/// Returns a directory that has had one start with a clock that was an hour ahead.
+fn once_ahead() -> (Bench, Arc<Wall>) {
+    let (bench, wall) = (Bench::new(), Arc::<Wall>::default());
+    wall.ahead_ms.store(HOUR_MS, Ordering::Relaxed);
+    start(&bench, &wall, reminders).running.await_committed(BatchTime::from_ms(wall.wall_ms()), LIMIT).unwrap();
+    wall.ahead_ms.store(0, Ordering::Relaxed);
+    (bench, wall)
+}
+
+#[test]
+fn doubt_timer_ahead_of_clock() {
+    let (bench, wall) = once_ahead();
+    let life = start(&bench, &wall, reminders);
+    life.pusher.push_blocking((1, wall.wall_ms() + 2 * HOUR_MS)).unwrap();
+    until("the doubt", || verdict(&life.running).contains("timer_ahead_of_clock"));
+}
+
 #[test]
 fn doubt_timer_behind_batches() {
-    let (bench, wall) = (Bench::new(), Arc::default());
-    let start = || {
-        start(&bench, &wall, |pairs| {
-            let remind = |_, key: &u64, at_ms: Option<u64>, state: &mut State<'_, u8>| {
-                state.update(0);
-                at_ms.into_iter().for_each(|at_ms| state.set_timer(at_ms));
-                at_ms.is_none().then_some(*key)
-            };
-            pairs.map_with_state("reminders", remind).timers()
-        })
-    };
-    wall.ahead_ms.store(HOUR_MS, Ordering::Relaxed);
-    start().running.await_committed(BatchTime::from_ms(wall.wall_ms()), LIMIT).unwrap();
-    wall.ahead_ms.store(0, Ordering::Relaxed);
+    let (bench, wall) = once_ahead();
+    let start = || start(&bench, &wall, reminders);
     let (life, soon_ms, fired) = (start(), wall.wall_ms() + 4000, || output::<u64>(&bench.collection, "out"));
     [(1, soon_ms + HOUR_MS / 2), (2, soon_ms)].into_iter().for_each(|pair| life.pusher.push_blocking(pair).unwrap());
     until("the first timer", || !fired().is_empty());

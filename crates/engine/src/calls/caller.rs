@@ -15,7 +15,7 @@ use millpond_connector::error::{BoxError, Error, ErrorKind, Result};
 use millpond_connector::{guard, printable};
 
 use super::{Calls, encode_failure};
-use crate::exec::Watch;
+use crate::exec::{OVERDUE, Watch};
 use crate::reply::Reply;
 
 /// Maximum time for which [`Caller::step`] blocks.
@@ -80,6 +80,8 @@ pub(crate) struct Caller<I> {
     /// Number of active calls that are in trouble.
     failing: usize,
     warned: Option<Instant>,
+    /// When a blocked runtime was reported.
+    blocked: Option<Instant>,
     /// A call that keeps failing for [`PATIENCE`] fails the batch.
     pub(crate) is_impatient: bool,
     /// Set for effects: returns the id by which an order can give one up.
@@ -141,6 +143,7 @@ impl<I> Caller<I> {
             reports: crossbeam_channel::unbounded(),
             failing: 0,
             warned: None,
+            blocked: None,
             is_impatient: false,
             id_of: None,
             queued: 0,
@@ -252,11 +255,15 @@ impl<I> Caller<I> {
             Some(Some(began)) if began + timeout > now => self.keep(number, call, began + timeout),
             Some(Some(_)) => return self.failed(call, &format!("no answer within {timeout:?}"), now),
             Some(None) => {
-                self.warn(
-                    &mut call,
-                    "its runtime is blocked. In async code, use start_async and stop_gracefully_async",
-                    now,
-                );
+                if self.blocked.is_none_or(|warned| now >= warned + WARN_EVERY) {
+                    self.blocked = Some(now);
+                    tracing::warn!(
+                        target: OVERDUE,
+                        operator = %self.name,
+                        "the runtime of its calls is blocked. Move blocking work out of async code, and use start_async and stop_gracefully_async there"
+                    );
+                }
+                self.warn(&mut call, "its runtime has not begun it", now);
                 self.keep(number, call, now + timeout);
             }
         }

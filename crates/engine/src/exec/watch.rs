@@ -8,6 +8,9 @@ use millpond_connector::error::{Error, ErrorKind, Result};
 use millpond_connector::guard;
 use millpond_connector::time::BatchTime;
 
+/// The Python package adds its stacks to what is logged with this target.
+pub(crate) const OVERDUE: &str = "millpond_engine::overdue";
+
 /// The operator whose function a task runs.
 pub(super) type Whereabouts = Mutex<Option<Arc<str>>>;
 

@@ -1,5 +1,6 @@
 """What the package does once per process: it forwards the engine's log, refuses forked children, and stops at exit."""
 
+import asyncio
 import atexit
 import logging
 import os
@@ -73,12 +74,13 @@ def _forward_log() -> None:
 
 
 def _stacks() -> str:
-    """Returns where the threads of the engine are in Python code. All other threads have begun in Python."""
+    """Returns where the threads of the engine are in Python code, and the event loops that are busy."""
+    # All other threads have begun in Python.
     own = {thread.ident for thread in threading.enumerate() if type(thread).__name__ != "_DummyThread"}
     stacks = {
         "".join(traceback.format_stack(frame, _STACK_FRAMES))
         for ident, frame in sys._current_frames().items()
-        if ident not in own
+        if ident not in own or any(outer.f_code is asyncio.Handle._run.__code__ for outer, _ in traceback.walk_stack(frame))
     }
     return "".join(f"\nA function is here (most recent call last):\n{stack.rstrip()}" for stack in sorted(stacks))
 

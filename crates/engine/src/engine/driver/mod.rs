@@ -309,7 +309,7 @@ impl Driver {
                 Some(self.written(written))
             }
             Message::Ask(question) => {
-                self.questions.add(question);
+                self.questions.add(question, self.clock.now());
                 None
             }
             Message::Await(barrier) => {

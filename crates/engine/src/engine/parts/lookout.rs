@@ -9,14 +9,13 @@ use millpond_connector::error::{Error, ErrorKind, Result};
 use millpond_connector::printable;
 
 use super::status::{ContextState, Status, StatusSnapshot};
+use crate::exec::OVERDUE;
 
 /// Time without a sign of life after which only a restart helps, unless a batch is not overdue by then.
 const HUNG: Duration = Duration::from_secs(60);
 const LOOK: Duration = Duration::from_secs(1);
 /// Time between two warnings about the same wait.
 const WARN_EVERY: Duration = Duration::from_secs(60);
-/// The Python package adds its stacks to what is logged with this target.
-const OVERDUE: &str = "millpond_engine::overdue";
 
 impl StatusSnapshot {
     /// Returns the call that is overdue, and how long it has taken. A batch may be waiting for a sink, so that comes first.
@@ -28,9 +27,15 @@ impl StatusSnapshot {
         [sink, source, batch].into_iter().flatten().find(|(_, age)| *age >= limit)
     }
 
+    /// Returns what is away, and since when. An outage lasts until the next commit, so a silent function goes before it.
+    pub(crate) fn outage(&self) -> Option<&(String, u64)> {
+        let is_silent = || self.watch.look(Instant::now()).is_some_and(|seen| seen.silence > self.overdue);
+        self.away.as_ref().filter(|_| self.sink_at_work.now().is_some() || !is_silent())
+    }
+
     /// Returns what holds up a stop, as the end of a sentence.
     pub(crate) fn holdup(&self) -> String {
-        let what = self.away.clone().map(|(what, _)| what).or_else(|| Some(self.overdue_call(Duration::ZERO)?.0));
+        let what = self.outage().cloned().map(|(what, _)| what).or_else(|| Some(self.overdue_call(Duration::ZERO)?.0));
         what.map(|what| format!(". It was held up by {what}")).unwrap_or_default()
     }
 
@@ -49,7 +54,7 @@ impl StatusSnapshot {
             .now()
             .filter(|(_, age)| *age > limit)
             .map(|(name, age)| (format!("source `{name}`"), age));
-        let (what, silence) = batch.or(source).filter(|_| self.away.is_none())?;
+        let (what, silence) = batch.or(source.filter(|_| self.away.is_none()))?;
         Some(format!("{what} has given no sign of life for {} s", silence.as_secs()))
     }
 
@@ -69,23 +74,24 @@ impl Lookout {
     pub(crate) fn start(application: String, status: Arc<Status>) -> Result<Self> {
         let (alive, ended) = crossbeam_channel::bounded(0);
         let thread = std::thread::Builder::new().name(format!("{application}-lookout")).spawn(move || {
-            let mut warned: Option<Instant> = None;
+            // When, and about which outage.
+            let mut warned: Option<(Instant, Option<_>)> = None;
             while ended.recv_timeout(LOOK) == Err(RecvTimeoutError::Timeout) {
                 let shown = status.read();
-                let (away, overdue) = (shown.away.clone(), shown.overdue_call(shown.overdue));
+                let (away, overdue) = (shown.outage().cloned(), shown.overdue_call(shown.overdue));
                 drop(shown);
-                match (away, overdue) {
+                match (&away, overdue) {
                     (None, None) => {
                         warned = None;
                         continue;
                     }
-                    _ if warned.is_some_and(|warned| warned.elapsed() < WARN_EVERY) => continue,
-                    (Some((what, _)), _) => tracing::warn!(application, "waiting for {}", printable::line(&what)),
+                    _ if warned.as_ref().is_some_and(|(at, of)| *of == away && at.elapsed() < WARN_EVERY) => continue,
+                    (Some((what, _)), _) => tracing::warn!(application, "waiting for {}", printable::line(what)),
                     (_, Some((what, age))) => {
                         tracing::warn!(target: OVERDUE, application, "{what} has not ended after {} s", age.as_secs());
                     }
                 }
-                warned = Some(Instant::now());
+                warned = Some((Instant::now(), away));
             }
         });
         let thread =
@@ -124,5 +130,15 @@ mod tests {
             assert_eq!(shown.sink_at_work.during("out".into(), || hang_after(220)), None);
         });
         assert_eq!(hang_after(300), None);
+    }
+
+    #[test]
+    fn an_outage_does_not_hide_a_function_that_hangs() {
+        let shown = StatusSnapshot { away: Some(("sink `out`".into(), 0)), ..StatusSnapshot::default() };
+        shown.watch.during(BatchTime::from_ms(1000), || {
+            shown.watch.enter("risk").unwrap();
+            assert_eq!(shown.hang(Instant::now()), None);
+            assert!(shown.hang(Instant::now() + 2 * HUNG).unwrap().contains("`risk`"));
+        });
     }
 }

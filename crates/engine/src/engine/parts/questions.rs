@@ -11,11 +11,19 @@ use millpond_connector::time::BatchTime;
 
 /// Fraction of a batch interval that reading may take between two batches.
 const SHARE: u32 = 20;
+/// Time between two looks at served state that was not shown yet.
+const SERVED_RETRY: Duration = Duration::from_millis(20);
 
 /// A question about the state, without its types. If it is dropped, it is answered with an error.
 pub(crate) trait Question: Send {
     /// Reads the values. Returns false if some cannot be read before the next write to the database.
     fn read(&mut self) -> Result<bool>;
+
+    /// Returns whether the state is served, so that the running batch need not end.
+    fn is_served(&self) -> bool;
+
+    /// Reads the values of served state, and returns their batch if one is shown.
+    fn read_served(&mut self) -> Result<Option<BatchTime>>;
 
     /// Answers with the values that were read, after the batch has committed, or with an error.
     fn answer(self: Box<Self>, outcome: Result<BatchTime>);
@@ -72,6 +80,8 @@ pub(crate) struct Questions {
     is_blocked: bool,
     /// No question is due before this time.
     next_due: Option<Instant>,
+    /// When to try those of served state again.
+    retry_at: Option<Instant>,
 }
 
 impl Questions {
@@ -85,7 +95,8 @@ impl Questions {
         Some(Reading { incarnation, batch, limit: interval / SHARE, waiting, read: Vec::new(), is_blocked: false })
     }
 
-    pub(crate) fn add(&mut self, question: Box<dyn Question>) {
+    pub(crate) fn add(&mut self, question: Box<dyn Question>, now: Instant) {
+        self.retry_at = self.retry_at.or(question.is_served().then_some(now));
         let due = question.due();
         self.next_due = Some(self.next_due.map_or(due, |next| next.min(due)));
         self.waiting.push_back(question);
@@ -122,17 +133,31 @@ impl Questions {
 
     /// Returns when to look for overdue questions, at the latest.
     pub(crate) fn due(&self) -> Option<Instant> {
-        self.next_due.filter(|_| !self.is_empty())
+        self.next_due.into_iter().chain(self.retry_at).min().filter(|_| !self.is_empty())
     }
 
     pub(crate) fn is_empty(&self) -> bool {
         self.waiting.is_empty() && self.read.is_empty()
     }
 
+    fn retry_served(&mut self, now: Instant) {
+        for mut question in std::mem::take(&mut self.waiting) {
+            match guard::call(Place::ReadState, || question.read_served()).and_then(|batch| batch).transpose() {
+                Some(outcome) => end(|| question.answer(outcome)),
+                None => self.waiting.push_back(question),
+            }
+        }
+        let is_needed = self.is_reading || self.all().any(|question| question.is_served());
+        self.retry_at = is_needed.then(|| now + SERVED_RETRY);
+    }
+
     /// Answers those whose batch has committed, and those that are overdue.
     pub(crate) fn answer(&mut self, committed: BatchTime, now: Instant) {
         for (batch, question) in self.read.extract_if(.., |(batch, _)| *batch <= committed) {
             end(|| question.answer(Ok(batch)));
+        }
+        if self.retry_at.is_some_and(|at| at <= now) {
+            self.retry_served(now);
         }
         if self.next_due.is_none_or(|next| next > now) {
             return;

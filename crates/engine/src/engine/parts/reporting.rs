@@ -119,10 +119,14 @@ impl Reporting {
         });
     }
 
-    /// Reports what is away. An outage keeps its beginning and its first words, because later errors often follow from it.
+    /// Reports what is away. An outage keeps its beginning, and its first words about a part, because later errors often follow from it.
     pub(crate) fn away(&self, error: &Error, now_ms: u64) {
-        let what = || without_record(&error.to_string()).lines().take(1).collect();
-        self.status.update(|shown| _ = shown.away.get_or_insert_with(|| (what(), now_ms)));
+        let what: String = without_record(&error.to_string()).lines().take(1).collect();
+        self.status.update(|shown| match &mut shown.away {
+            Some((first, _)) if first.split('`').nth(1) == what.split('`').nth(1) => {}
+            Some((first, _)) => *first = what,
+            None => shown.away = Some((what, now_ms)),
+        });
     }
 
     /// Reports that a function or a decoder has said "later".

@@ -126,6 +126,9 @@ impl Timers {
                         );
                     } else if at_ms <= self.now_ms && fired_ms.is_none_or(|fired_ms| at_ms > fired_ms) {
                         self.due.entry((at_ms, key.clone())).or_default();
+                    } else if !self.held.is_empty() {
+                        let detail = "batch time is ahead of the clock, so a new timer fires early unless it counts from its batch";
+                        Doubts::here().note(Doubt::TIMER_AHEAD_OF_CLOCK, 1, detail);
                     }
                 }
                 (TimerChange::Cancelled(_), Ok(place)) => drop(timers.remove(place)),
@@ -314,7 +317,7 @@ where
             let State { change, timer_changes, .. } = of_key;
             let is_removed = self.change(state, slot, change, &timer_changes)?;
             if !timer_changes.is_empty() || (is_removed && had_state) {
-                changed.push((state.key(slot).to_vec(), timer_changes, is_removed));
+                changed.push((Encoded::from(state.key(slot)), timer_changes, is_removed));
             }
             output.add(made)?;
         }

@@ -241,7 +241,7 @@ fn event_times(batches: &[BatchInfo]) -> Vec<EventTime> {
 
 fn waits(shown: &StatusSnapshot, slow_ms: u64, now_ms: u64) -> Vec<Wait> {
     let postponed = shown.postponed.as_ref().map(|(_, why)| why);
-    let stuck = shown.away.as_ref().or(shown.stuck.as_ref()).or(postponed).map(|(what, since_ms)| Wait {
+    let stuck = shown.outage().or(shown.stuck.as_ref()).or(postponed).map(|(what, since_ms)| Wait {
         stage: String::new(),
         what: what.clone(),
         since_ms: *since_ms,

@@ -44,8 +44,14 @@ impl Drop for Place {
     }
 }
 
-/// Returns the values of a question, or `None` if they cannot be read before the next write to the database.
-pub(super) type Read<V> = Box<dyn FnMut() -> Result<Option<Vec<Option<V>>>> + Send>;
+/// Returns the values of a question, or `None` if they cannot be read yet.
+type Attempt<T> = Box<dyn FnMut() -> Result<Option<T>> + Send>;
+
+/// The ways to read the values of a question.
+pub(super) struct Read<V> {
+    pub(super) between_batches: Attempt<Vec<Option<V>>>,
+    pub(super) served: Option<Attempt<AsOf<Vec<Option<V>>>>>,
+}
 
 pub(super) struct Asked<V> {
     operator: Arc<str>,
@@ -72,7 +78,17 @@ impl<V> Asked<V> {
 
 impl<V: Send> Question for Asked<V> {
     fn read(&mut self) -> Result<bool> {
-        Ok((self.read)()?.map(|values| self.values = values).is_some())
+        Ok((self.read.between_batches)()?.map(|values| self.values = values).is_some())
+    }
+
+    fn is_served(&self) -> bool {
+        self.read.served.is_some()
+    }
+
+    fn read_served(&mut self) -> Result<Option<BatchTime>> {
+        let Some(found) = self.read.served.as_mut().map_or(Ok(None), |read| read())? else { return Ok(None) };
+        self.values = found.content;
+        Ok(Some(found.batch))
     }
 
     fn answer(mut self: Box<Self>, outcome: Result<BatchTime>) {

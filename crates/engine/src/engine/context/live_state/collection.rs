@@ -68,6 +68,9 @@ impl<K: Key> LiveState<K, CollectionSize> {
         self.check_caller()?;
         let (readable, _) = find_operator::<K, CollectionSize>(&self.operator, &self.links.readable)?;
         let (reader, key) = (Reader::of(readable)?, self.encode(key)?);
-        Ok(Box::new(move || Ok(reader.read(&key, &f)?.map(|result| vec![Some(result)]))))
+        Ok(Read {
+            between_batches: Box::new(move || Ok(reader.read(&key, &f)?.map(|result| vec![Some(result)]))),
+            served: None,
+        })
     }
 }

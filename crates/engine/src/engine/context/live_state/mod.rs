@@ -89,6 +89,12 @@ struct Seen {
 }
 
 impl Seen {
+    /// Returns whether an answer from this batch would not go back in time.
+    #[inline]
+    fn admits(&self, batch: BatchTime) -> bool {
+        batch.as_ms() >= self.batch.load(Ordering::Relaxed)
+    }
+
     /// Notes the batch of an answer. If the context has stopped because of an error, returns that one.
     fn finish<V>(&self, answer: Answer<V>) -> Answer<V> {
         match &answer {
@@ -371,15 +377,24 @@ impl<K: Key, V: Value> LiveState<K, V> {
             return Ok(None);
         }
         let batch = self.reads.read_served(keys, found)?;
-        Ok(batch.filter(|batch| batch.as_ms() >= self.seen.batch.load(Ordering::Relaxed)))
+        Ok(batch.filter(|batch| self.seen.admits(*batch)))
     }
 
     fn reading(&self, keys: Vec<KeyBytes>) -> asked::Read<V> {
+        let served = self.is_served.then(|| {
+            let (reads, seen, keys) = (self.reads.clone(), self.seen.clone(), keys.clone());
+            Box::new(move || {
+                let mut content = vec![None; keys.len()];
+                let batch = reads.read_served(&keys, &mut |number, value| content[number] = value)?;
+                Ok(batch.filter(|batch| seen.admits(*batch)).map(|batch| AsOf { batch, content }))
+            }) as _
+        });
         let reads = self.reads.clone();
-        Box::new(move || {
+        let between_batches = Box::new(move || {
             let mut values = vec![None; keys.len()];
             Ok(reads.read(&keys, &mut |number, value| values[number] = value)?.then_some(values))
-        })
+        });
+        asked::Read { between_batches, served }
     }
 
     fn ask<R: Send + 'static>(&self, read: asked::Read<R>) -> Answer<R> {
