@@ -6,8 +6,8 @@ use datafusion::common::plan_datafusion_err;
 use datafusion::error::DataFusionError;
 use datafusion::sql::sqlparser::ast::{
     Distinct, Expr, Function, FunctionArg, FunctionArgExpr, FunctionArguments, GroupByExpr, Ident, JoinOperator,
-    NamedWindowDefinition, NamedWindowExpr, OrderBy, OrderByKind, Query, Select, SelectItem, SetExpr, TableFactor,
-    VisitorMut, WindowSpec, WindowType, visit_expressions,
+    NamedWindowDefinition, NamedWindowExpr, ObjectName, OrderBy, OrderByKind, Query, Select, SelectItem, SetExpr,
+    TableFactor, TableWithJoins, VisitorMut, WindowSpec, WindowType, visit_expressions,
 };
 
 use super::syntax::take;
@@ -125,20 +125,38 @@ impl VisitorMut for Clauses {
 
     /// DataFusion takes `count(a.*)` for `count(*)`, which also counts the rows that lack a partner in `a`.
     fn post_visit_select(&mut self, select: &mut Select) -> Flow {
-        use JoinOperator::{CrossJoin, Inner, Join};
-        let is_outer = select
-            .from
-            .iter()
-            .flat_map(|from| &from.joins)
-            .any(|join| !matches!(join.join_operator, Join(_) | Inner(_) | CrossJoin(_)));
+        let tables = Vec::from_iter(select.from.iter().flat_map(tables_of));
+        let is_padded = |path: &ObjectName| tables.contains(&(path.to_string().to_lowercase(), true));
         visit_expressions(select, |value| match value {
-            Expr::Function(Function { args: FunctionArguments::List(list), .. }) if is_outer => {
-                let has_star = matches!(list.args[..], [FunctionArg::Unnamed(FunctionArgExpr::QualifiedWildcard(_))]);
+            Expr::Function(Function { args: FunctionArguments::List(list), .. }) => {
+                let has_star = matches!(&list.args[..], [FunctionArg::Unnamed(FunctionArgExpr::QualifiedWildcard(path))] if is_padded(path));
                 refuse_if(has_star, "count(table.*)", "`count(table.key)` or `count(*)` with an outer join")
             }
             _ => Flow::Continue(()),
         })
     }
+}
+
+/// Returns the name of each table, and whether an outer join can put nulls in its place.
+fn tables_of(from: &TableWithJoins) -> Vec<(String, bool)> {
+    use JoinOperator::{FullOuter, Left, LeftOuter, Right, RightOuter};
+    let of = |table: &TableFactor| match table {
+        TableFactor::Table { alias: Some(alias), .. } | TableFactor::Derived { alias: Some(alias), .. } => {
+            vec![(alias.name.to_string().to_lowercase(), false)]
+        }
+        TableFactor::Table { name, .. } => vec![(name.to_string().to_lowercase(), false)],
+        TableFactor::NestedJoin { table_with_joins, .. } => tables_of(table_with_joins),
+        _ => Vec::new(),
+    };
+    from.joins.iter().fold(of(&from.relation), |mut left, join| {
+        let mut right = of(&join.relation);
+        left.iter_mut()
+            .for_each(|table| table.1 |= matches!(join.join_operator, Right(_) | RightOuter(_) | FullOuter(_)));
+        right
+            .iter_mut()
+            .for_each(|table| table.1 |= matches!(join.join_operator, Left(_) | LeftOuter(_) | FullOuter(_)));
+        [left, right].concat()
+    })
 }
 
 fn aliased(item: &SelectItem) -> Option<(&Expr, &Ident)> {

@@ -3,7 +3,7 @@
 
 use std::sync::Arc;
 
-use datafusion::common::tree_node::{Transformed, TransformedResult, TreeNode};
+use datafusion::common::tree_node::{Transformed, TransformedResult, TreeNode, TreeNodeRecursion};
 use datafusion::common::{Column, ScalarValue, plan_err};
 use datafusion::error::Result;
 use datafusion::functions::core::expr_fn::coalesce;
@@ -11,8 +11,8 @@ use datafusion::logical_expr::expr::{Exists, InSubquery, SetComparison, SetQuant
 use datafusion::logical_expr::expr_rewriter::strip_outer_reference;
 use datafusion::logical_expr::utils::{conjunction, split_conjunction, split_conjunction_owned};
 use datafusion::logical_expr::{
-    Expr, ExprSchemable, Filter, LogicalPlan, LogicalPlanBuilder, Operator, SkipType, Subquery, binary_expr, ident,
-    lit, when,
+    Cast, Expr, ExprSchemable, Filter, LogicalPlan, LogicalPlanBuilder, Operator, SkipType, Subquery, binary_expr,
+    ident, lit, when,
 };
 use datafusion::optimizer::OptimizerConfig;
 
@@ -25,9 +25,7 @@ pub(super) fn prepare(node: LogicalPlan, config: &dyn OptimizerConfig) -> Result
             "a correlated subquery cannot have {what}. Number the rows with `row_number() over (partition by …)`, and join them"
         )
     };
-    match scope::replace(node, |whole| whole.transform_up(|part| of_one_row(part, config)).data())?
-        .recompute_schema()?
-    {
+    match scope::replace(node, |whole| whole.transform_up(|part| of_one_row(part, config)).data())? {
         LogicalPlan::Filter(filter) if filter.predicate.contains_outer() => with_cast_columns(filter, config),
         LogicalPlan::Window(window)
             if !window.window_expr.iter().all(|call| keeps_apart(call, &keys(&window.input))) =>
@@ -58,7 +56,8 @@ fn keys(node: &LogicalPlan) -> Vec<&Column> {
 
 fn keeps_apart(call: &Expr, keys: &[&Column]) -> bool {
     let Expr::WindowFunction(call) = call.clone().unalias() else { return keys.is_empty() };
-    keys.iter().all(|key| call.params.partition_by.iter().any(|by| by.try_as_col() == Some(key)))
+    keys.iter()
+        .all(|key| call.params.partition_by.iter().any(|by| by.try_as_col().is_some_and(|by| by.name == key.name)))
 }
 
 /// If a plan computes at most one row from a correlated total, returns whether it has that row, and its values. They are expressions
@@ -70,10 +69,9 @@ fn row_of(node: &LogicalPlan, rows: &Subquery, config: &dyn OptimizerConfig) -> 
                 let (of, name) = (column.get_type(node.schema())?, config.alias_generator().next("__total"));
                 let subquery = Arc::new(LogicalPlanBuilder::from(node.clone()).project([column.alias(name)])?.build()?);
                 let value = Call::Nullable.on([Expr::ScalarSubquery(Subquery { subquery, ..rows.clone() })]);
+                // DataFusion supplies the zero of a plain `count`.
                 Ok(match call.clone().unalias() {
-                    Expr::AggregateFunction(call)
-                        if matches!(call.func.name(), "count" | "approx_distinct" | "regr_count") =>
-                    {
+                    Expr::AggregateFunction(call) if matches!(call.func.name(), "approx_distinct" | "regr_count") => {
                         coalesce(vec![value, lit(ScalarValue::new_zero(&of)?)])
                     }
                     _ => value,
@@ -86,8 +84,13 @@ fn row_of(node: &LogicalPlan, rows: &Subquery, config: &dyn OptimizerConfig) -> 
         }
         LogicalPlan::SubqueryAlias(named) => row_of(&named.input, rows, config),
         LogicalPlan::Projection(_) | LogicalPlan::Filter(_) => {
+            let mut is_nested = false;
+            node.apply_subqueries(|inner| {
+                is_nested |= inner.inputs().into_iter().any(|rows| !keys(rows).is_empty());
+                Ok(TreeNodeRecursion::Continue)
+            })?;
             let input = node.inputs()[0];
-            let Some((has_row, values)) = row_of(input, rows, config)? else { return Ok(None) };
+            let Some((has_row, values)) = row_of(input, rows, config)?.filter(|_| !is_nested) else { return Ok(None) };
             let own =
                 node.expressions().into_iter().map(|own| scope::with_values(own.unalias(), input.schema(), &values));
             let own: Vec<_> = own.collect::<Result<_>>()?;
@@ -154,7 +157,9 @@ fn with_cast_columns(filter: Filter, config: &dyn OptimizerConfig) -> Result<Log
     for term in &mut terms {
         let Expr::BinaryExpr(test) = term else { continue };
         for side in [&mut *test.left, &mut *test.right] {
-            if test.op == Operator::Eq && matches!(side, Expr::Cast(cast) if cast.expr.try_as_col().is_some()) {
+            if test.op == Operator::Eq
+                && matches!(side, Expr::Cast(cast) if cast.expr.try_as_col().is_some() && !keeps_values(cast, &filter))
+            {
                 let name = config.alias_generator().next("__cast");
                 casts.push(std::mem::replace(side, ident(&name)).alias(name));
             }
@@ -167,4 +172,9 @@ fn with_cast_columns(filter: Filter, config: &dyn OptimizerConfig) -> Result<Log
     let rows =
         conjunction(own).into_iter().try_fold(LogicalPlanBuilder::from(filter.input), LogicalPlanBuilder::filter)?;
     rows.project([columns.clone(), casts].concat())?.filter(condition)?.project(columns)?.build()
+}
+
+fn keeps_values(cast: &Cast, filter: &Filter) -> bool {
+    let (from, to) = (scope::Scope::over(vec![&filter.input]).type_of(&cast.expr), cast.field.data_type());
+    from.is_integer() && (to.is_integer() || to.is_decimal()) || from.is_string() && to.is_string()
 }

@@ -26,9 +26,10 @@ use super::calls::Call;
 use super::scope::{self, Scope};
 
 /// Common functions that need no guard. Leaving one out only costs time.
-const SAFE: [&str; 10] = [
+const SAFE: [&str; 11] = [
     "typed",
     "one_zero",
+    "nullable",
     "masked",
     "get_field",
     "lower",

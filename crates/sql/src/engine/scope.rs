@@ -69,6 +69,17 @@ pub(super) fn columns(node: &LogicalPlan) -> Vec<Expr> {
     node.schema().columns().into_iter().map(Expr::Column).collect()
 }
 
+/// Updates the schema of a node whose input may have become nullable. DataFusion keeps that of a union.
+pub(super) fn refreshed(node: LogicalPlan) -> Result<LogicalPlan> {
+    let LogicalPlan::Union(mut union) = node else { return node.recompute_schema() };
+    let fields = union.schema.iter().enumerate().map(|(at, (table, field))| {
+        let has_nulls = union.inputs.iter().any(|input| input.schema().field(at).is_nullable());
+        (table.cloned(), Arc::new((**field).clone().with_nullable(field.is_nullable() || has_nulls)))
+    });
+    union.schema = Arc::new(DFSchema::new_with_metadata(fields.collect(), union.schema.metadata().clone())?);
+    Ok(LogicalPlan::Union(union))
+}
+
 /// Replaces each column of a schema by its value.
 pub(super) fn with_values(whole: Expr, schema: &DFSchema, values: &[Expr]) -> Result<Expr> {
     let each = |part| match part {

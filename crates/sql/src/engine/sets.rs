@@ -25,9 +25,9 @@ pub(super) fn rewrite(node: LogicalPlan, config: &dyn OptimizerConfig) -> Result
         }
         LogicalPlan::Projection(_) | LogicalPlan::Aggregate(_) => marked(node, config),
         _ => Ok(node),
-    }?
-    // An `in` may have turned out to be nullable.
-    .recompute_schema()
+    }
+    // A subquery may have turned out to be nullable.
+    .and_then(scope::refreshed)
 }
 
 fn is_test(expression: &Expr) -> bool {

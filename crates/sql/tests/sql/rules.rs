@@ -187,6 +187,7 @@ fn a_clause_that_would_be_ignored_is_refused() {
         "select card from batch start with cents = 1 connect by cents = 2",
         "select * ilike 'card' from batch",
         "select distinct on (1) * from batch",
+        "select count(a.*) from (batch a right join batch b on a.cents < b.cents)",
         "select count(b.*) from batch a left join batch b on a.cents < b.cents",
     ] {
         assert_contains(refusal(sql), "is not supported. Use");

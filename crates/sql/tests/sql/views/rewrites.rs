@@ -96,6 +96,8 @@ fn a_subquery_gives_what_it_would_for_each_row() {
          select a from s where exists (select 1 from e where e.a = s.a having count(*) < 2)
          select a from s where not exists (select 1 from e where e.a = s.a having count(*) > 1)
          select a, exists (select max(b) from e where e.a = s.a) from s
+         select count(*) from s join e on s.a = e.a and s.b in (select max(b) from e i where i.a = s.a)
+         select a from s where 2 in (select row_number() over (partition by e.b order by e.c) from e where e.b = s.a)
          select a from s where 0 in (select count(*) from e where e.a = s.a)
          select a from s where b in (select max(b) from e where e.a = s.a)
          select a from s where a in (select max(b) from e where e.b = s.a having count(*) > 1)
@@ -126,6 +128,7 @@ fn a_scalar_subquery_without_a_row_is_null() {
          select a, (select 'x' from e where e.a = s.a having count(*) < 2) from s
          select a, (select max(b) from e where e.a = s.a having count(*) < 2) from s
          select a, (select coalesce(sum(b), 7) from e where e.a = s.a) from s
+         select x is null from (select (select 1 from e where b < 0 limit 1) as x from s union all select 1)
          select sum((select count(*) from e where e.a = s.a)) from s",
         false,
     );
@@ -141,6 +144,7 @@ fn names_mean_what_they_do_in_standard_sql() {
          select distinct on (1) c, b from s order by 1, 2
          select distinct on (c) c, cast(ts as date) > date '1970-01-01' as ts from s order by c, ts
          select c, sum(b) as b from s group by c order by sum(b) desc, c limit 1
+         select count(s.*) from s left join e on s.a = e.a => select count(*) from s left join e on s.a = e.a
          select b from s order by (1) desc limit 1
          select d from s where try_cast(cast(d as decimal(12, 2)) as int) = 0",
 true);
