@@ -41,7 +41,7 @@ def test_split_transactions(site, postgres):
         site.write(changes.filter(lambda change: change.kind in ("copied", "insert")).map(lambda change: change.row["id"]))
         with app.start() as running:
             site.results(running, stage)
-            assert ("split_transactions" in [doubt.name for doubt in running.doubts()]) == (stage == 2)
+            assert ("split_transactions" in [raised.doubt for raised in running.doubts()]) == (stage == 2)
 
 
 def test_a_channel_keeps_its_name_and_its_ids(site):
