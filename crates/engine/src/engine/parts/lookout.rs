@@ -134,7 +134,7 @@ mod tests {
 
     #[test]
     fn an_outage_does_not_hide_a_function_that_hangs() {
-        let shown = StatusSnapshot { away: Some(("sink `out`".into(), 0)), ..StatusSnapshot::default() };
+        let shown = StatusSnapshot { away: Some(("sink `out`".into(), 0)), overdue: HUNG, ..StatusSnapshot::default() };
         shown.watch.during(BatchTime::from_ms(1000), || {
             shown.watch.enter("risk").unwrap();
             assert_eq!(shown.hang(Instant::now()), None);
