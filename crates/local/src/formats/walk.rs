@@ -45,6 +45,7 @@ impl Format {
     /// if `bytes` exceed the limit of a record by 64 KiB.
     pub(crate) fn scan(&self, cursor: &mut Cursor, bytes: &[u8], is_complete: bool, max_records: u64) -> u64 {
         let is_first = *cursor == Cursor::default();
+        let from = (!is_complete).then(|| cursor.clone());
         let count = self.walk(cursor, bytes, is_complete, |walk| {
             let (mut count, mut is_plain) = (0, matches!(self.framing, Framing::Lines { .. }));
             while count < max_records && walk.next().is_some() {
@@ -60,6 +61,13 @@ impl Format {
         // From a single character, the second walk could not recognize UTF-16 without a byte order mark.
         if is_first && count == 0 && !is_complete && (cursor.offset, cursor.units.width()) == (2, 2) {
             *cursor = Cursor::default();
+        }
+        // A header that only an unfinished row has confirmed would be a doubtful only row in the second walk.
+        if let Some(from) = from.filter(|from| count == 0 && from.header != cursor.header) {
+            let piece = &bytes[..(cursor.offset - from.offset) as usize];
+            if self.walk(&mut from.clone(), piece, true, |walk| walk.next().is_some()) {
+                *cursor = from;
+            }
         }
         count
     }
