@@ -21,7 +21,8 @@ const RARE_CONTROLS: [(&str, u64); 4] = [
     ("break-expired-ignored", 1_000_104),
 ];
 /// Seeds that once found a bug, and a few others.
-const SEEDS: [u64; 9] = [1, 2, 3, 4, 5, 6, 3280419785579333347, 7339676780713299806, 11498074368969457346];
+const SEEDS: [u64; 10] =
+    [1, 2, 3, 4, 5, 6, 3280419785579333347, 7339676780713299806, 11498074368969457346, 9841009243566146538];
 
 #[test]
 fn simulated_applications_come_through_every_sequence_of_faults() {

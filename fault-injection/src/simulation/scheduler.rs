@@ -331,6 +331,18 @@ impl Scheduler {
         true
     }
 
+    /// Returns whether only other processes can go on, while a step of this one is suspended below the current step. On one
+    /// thread, a wait for that step would last as long as they run.
+    fn waits_for_outer_step(&self, process: u32) -> bool {
+        let state = self.lock();
+        let can_go_on = |slot: &&Slot| slot.actor.as_ref().is_some_and(|it| it.is_ready() || it.due().is_some());
+        let mut going =
+            state.slots.iter().filter(|slot| !state.dead.contains(&slot.process)).filter(can_go_on).peekable();
+        state.stack.iter().filter(|stepping| **stepping == process).count() > 1
+            && going.peek().is_some()
+            && going.all(|slot| slot.process != process)
+    }
+
     /// Chooses an actor that can run now, or after advancing the clock.
     fn choose(&self, until: Option<Instant>) -> Option<u64> {
         let ready = |state: &State, now: Instant| -> Vec<u64> {
@@ -385,7 +397,7 @@ impl Simulator for Scheduler {
             if until.is_some_and(|until| until <= self.now()) {
                 return false;
             }
-            if !self.run_one(until) {
+            if !self.run_one(until) || until.is_none() && self.waits_for_outer_step(process) {
                 let Some(until) = until else { return ready() };
                 self.move_to(until);
                 return ready();
