@@ -16,7 +16,7 @@ use datafusion::logical_expr::{
 
 use super::{decimal, times, types};
 
-static ANY: Signature =
+pub(super) static ANY: Signature =
     Signature { type_signature: TypeSignature::VariadicAny, volatility: Volatility::Immutable, parameter_names: None };
 
 #[derive(Debug, PartialEq, Eq, Hash)]
@@ -25,6 +25,8 @@ pub(super) enum Call {
     Typed(Field),
     Convert(Field),
     TryUuid,
+    /// Writes a float or a text for a cast to a decimal.
+    Digits,
     /// Makes the fields of a missing struct null, for `get_field`.
     Masked,
     /// Turns `-0.0` into `0.0`.
@@ -43,6 +45,8 @@ pub(super) enum Call {
     Named(String),
     /// A product or a quotient of the type [`DECIMAL`](types::DECIMAL).
     Decimal(Operator),
+    /// A decimal to the power of a float.
+    Power,
     /// Arithmetic on any two integers, with a signed result.
     Signed(Operator),
     /// An interval times an integer.
@@ -73,6 +77,8 @@ impl Call {
             | Call::Named(_) => converted(0),
             Call::OneZero => Ok(numeric::add(&arguments[0], &ScalarValue::new_zero(result.data_type())?.to_scalar()?)?),
             Call::Repeated => times::repeated(&arguments[0], &arguments[1]),
+            Call::Digits => Ok(decimal::digits(&converted(0)?)),
+            Call::Power => decimal::power(&converted(0)?, &arguments[1]),
             Call::Masked => types::masked(&arguments[0]),
             Call::TryUuid => {
                 let texts = types::cast(&arguments[0], &DataType::Utf8)?;
@@ -118,6 +124,8 @@ impl ScalarUDFImpl for Call {
             Call::Convert(_) => "convert",
             Call::OneZero => "one_zero",
             Call::Repeated => "interval_mul",
+            Call::Digits => "digits",
+            Call::Power => "decimal_pow",
             Call::Masked => "masked",
             Call::TryUuid => "try_uuid",
             Call::AsText => "as_text",
@@ -163,6 +171,7 @@ impl ScalarUDFImpl for Call {
             (Call::Nullable, of) => return Ok(Arc::new(plain(of.clone()))),
             (Call::TryUuid, _) => return Ok(Arc::new(types::uuid(""))),
             (Call::AsText, of) if of.is_temporal() || matches!(of, DataType::Decimal256(..)) => plain(DataType::Utf8),
+            (Call::Digits, _) => plain(DataType::Utf8),
             (Call::AsNumber, DataType::Null) => plain(DataType::Int64),
             (
                 Call::AsText
@@ -174,7 +183,7 @@ impl ScalarUDFImpl for Call {
                 | Call::Named(_),
                 of,
             ) => plain(of.clone()),
-            (Call::Decimal(_), _) => plain(types::DECIMAL),
+            (Call::Decimal(_) | Call::Power, _) => plain(types::DECIMAL),
             (Call::Untyped, _) => plain(DataType::Null),
             (Call::Signed(_), _) => plain(DataType::Int64),
         };

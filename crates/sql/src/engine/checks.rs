@@ -62,7 +62,11 @@ fn parse(
     let check = |expression: &ast::Expr| match expression {
         ast::Expr::Function(call) => {
             let name = call.name.to_string().trim_matches(['"', '`']).to_lowercase();
-            state.scalar_functions().get(&name).map_or(Ok(()), |function| check_call(&name, function, &call.args))
+            let Some(function) = state.scalar_functions().get(&name) else { return Ok(()) };
+            if (call.filter.is_some() || call.over.is_some()) && Dialect::of(state.config()) > Dialect::Stored {
+                return plan_err!("`{name}` takes no `filter` and no `over`. Write them directly after the aggregate");
+            }
+            check_call(&name, function, &call.args)
         }
         ast::Expr::Cube(columns) if columns.len() > MAX_CUBE_COLUMNS => {
             plan_err!("a cube of more than {MAX_CUBE_COLUMNS} columns could exceed the memory limit")

@@ -19,9 +19,9 @@ use datafusion::optimizer::AnalyzerRule;
 use datafusion::optimizer::analyzer::type_coercion::TypeCoercionRewriter;
 
 use super::calls::Call;
-use super::functions::{aggregate, exact_cast, function};
+use super::functions::{aggregate, exact_cast, function, kept_regex};
 use super::scope::{self, Scope, text_of};
-use super::{Dialect, keys, numbers, times, types};
+use super::{Dialect, frames, keys, numbers, times, types};
 
 #[derive(Debug)]
 pub(super) struct ChooseTypes(pub(super) Dialect);
@@ -176,6 +176,13 @@ impl Chooser {
                     **right = Call::Named(name).on([take(right)]);
                 }
                 Operator::Minus if is_time(left) && is_time(right) => unify(vec![left, right], Use::Compared),
+                Operator::Plus | Operator::Minus if is_time(left) || is_time(right) => {
+                    let local = times::by_clocks(left, *op, right, scope).filter(|_| self.dialect == Dialect::Integers);
+                    return Ok(local.unwrap_or(expression));
+                }
+                Operator::RegexMatch | Operator::RegexIMatch | Operator::RegexNotMatch | Operator::RegexNotIMatch => {
+                    **right = kept_regex(right)
+                }
                 _ if op.is_numerical_operators() => {
                     times::widen_date(left, right, scope);
                     times::widen_date(right, left, scope);
@@ -231,9 +238,14 @@ impl Chooser {
                 return function(call, scope, self.counts_nanoseconds).map(|new| new.unwrap_or(expression));
             }
             Expr::AggregateFunction(call) => {
+                // In groups, these two would accept a row whose filter is null.
+                if let ("first_value" | "last_value", Some(filter)) = (call.func.name(), &mut call.params.filter) {
+                    **filter = take(filter).is_true();
+                }
                 aggregate(call.func.name(), &mut call.params.args, call.params.filter.as_deref(), scope)?
             }
             Expr::WindowFunction(call) => {
+                frames::check(call, scope)?;
                 aggregate(call.fun.name(), &mut call.params.args, call.params.filter.as_deref(), scope)?
             }
             _ => {}
@@ -255,11 +267,13 @@ impl Chooser {
             }
         }
         let found = Vec::from_iter(values.iter().map(|(value, scope)| scope.type_of(value)).filter(|of| !of.is_null()));
+        let are_local =
+            self.dialect == Dialect::Integers && values.iter().all(|(value, scope)| times::is_on_clocks(value, scope));
         if why == Use::Compared
-            && found.iter().any(|of| matches!(of, DataType::Interval(_)))
+            && (are_local || found.iter().any(|of| matches!(of, DataType::Interval(_))))
             && found.iter().all(DataType::is_temporal)
         {
-            return times::unify(&mut values);
+            return times::unify(&mut values, are_local);
         }
         if found.iter().all(|of| *of == found[0]) {
             return;
@@ -277,7 +291,7 @@ impl Chooser {
         } else if found.iter().any(DataType::is_decimal) {
             numbers::unify_decimals(&mut values);
         } else if found.iter().any(|of| matches!(of, Timestamp(..) | Duration(_))) {
-            times::unify(&mut values);
+            times::unify(&mut values, false);
         } else if (why, self.dialect) == (Use::Chosen, Dialect::Integers)
             && found.contains(&UInt64)
             && found.iter().all(DataType::is_integer)

@@ -6,7 +6,7 @@ use bigdecimal::BigDecimal;
 use bigdecimal::num_bigint::BigInt;
 use datafusion::arrow::array::{Array, ArrayRef, AsArray, Decimal256Array, StringArray};
 use datafusion::arrow::compute::{cast, try_binary};
-use datafusion::arrow::datatypes::{DataType, Decimal256Type, DecimalType, i256};
+use datafusion::arrow::datatypes::{DataType, Decimal256Type, DecimalType, Float64Type, i256};
 use datafusion::arrow::error::ArrowError;
 use datafusion::common::exec_datafusion_err;
 use datafusion::error::Result;
@@ -45,13 +45,24 @@ fn parse_short(text: &str) -> Option<i256> {
     Some(if text.starts_with('-') { whole - fraction } else { whole + fraction })
 }
 
+fn with_exponent(text: &str) -> Option<BigDecimal> {
+    text.parse::<BigDecimal>().ok().filter(|number| number.fractional_digit_count().unsigned_abs() <= MAX_EXPONENT)
+}
+
 fn parse_long(text: &str) -> Option<i256> {
-    let number = text
-        .parse::<BigDecimal>()
-        .ok()
-        .filter(|number| number.fractional_digit_count().unsigned_abs() <= MAX_EXPONENT)?;
+    let number = with_exponent(text)?;
     let scaled = Some(number.with_scale(PLACES.into())).filter(|scaled| *scaled == number)?;
     i256::from_string(&scaled.into_bigint_and_scale().0.to_string())
+}
+
+/// Prepares texts for Arrow's cast to a decimal, which knows no exponent, and takes a text without digits for 0.
+pub(super) fn digits(texts: &ArrayRef) -> ArrayRef {
+    let plain = |text: &str| match Some(text).filter(|text| text.contains(['e', 'E'])).and_then(with_exponent) {
+        Some(number) => number.with_scale(number.fractional_digit_count().min(DIGITS.into())).to_plain_string(),
+        None if text.bytes().any(|byte| byte.is_ascii_digit()) => text.to_owned(),
+        None => format!("{text:?}"),
+    };
+    Arc::new(StringArray::from_iter(texts.as_string::<i32>().iter().map(|text| text.map(plain))))
 }
 
 /// Returns the texts of decimals, without the zeros that only fill the places of [`DECIMAL`].
@@ -70,6 +81,26 @@ pub(super) fn multiply(left: &ArrayRef, right: &ArrayRef) -> Result<ArrayRef> {
 
 pub(super) fn divide(left: &ArrayRef, right: &ArrayRef) -> Result<ArrayRef> {
     combine(left, right, |left, right| ratio(left, ONE, right))
+}
+
+/// Only a fraction in the exponent is computed in floats.
+pub(super) fn power(bases: &ArrayRef, exponents: &ArrayRef) -> Result<ArrayRef> {
+    let each = |base: i256, exponent: f64| {
+        if exponent != f64::from(exponent as i32) {
+            let power = format!("{base}e-{PLACES}").parse().unwrap_or(f64::NAN).powf(exponent);
+            let exact = parse_short(&power.to_string()).or_else(|| parse_short(&format!("{power:.28}")));
+            return exact
+                .filter(fits)
+                .ok_or_else(|| ArrowError::ComputeError("a power is no decimal. Cast its base to double".into()));
+        }
+        let (base, count) = (if exponent < 0.0 { ratio(ONE, ONE, base)? } else { base }, exponent.abs() as u32);
+        (0..u32::BITS - count.leading_zeros()).rev().try_fold(ONE, |power, bit| {
+            ratio(ratio(power, power, ONE)?, if count >> bit & 1 == 1 { base } else { ONE }, ONE)
+        })
+    };
+    let powers: Decimal256Array =
+        try_binary(bases.as_primitive::<Decimal256Type>(), exponents.as_primitive::<Float64Type>(), each)?;
+    Ok(Arc::new(powers.with_data_type(DECIMAL)))
 }
 
 fn combine(left: &ArrayRef, right: &ArrayRef, each: fn(i256, i256) -> Result<i256, ArrowError>) -> Result<ArrayRef> {

@@ -17,7 +17,8 @@ pub(crate) enum Dialect {
     Typed,
     /// A difference of unsigned numbers can be negative.
     SignedDifferences,
-    /// A `u64` stays an integer, and arithmetic on integers and constants rounds only once.
+    /// A `u64` stays an integer, arithmetic on integers and constants rounds only once, all quotients of decimals have 28 places,
+    /// and local times count the hours of their clocks.
     Integers,
 }
 

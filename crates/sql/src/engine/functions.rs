@@ -6,7 +6,7 @@ use datafusion::common::tree_node::Transformed;
 use datafusion::common::{ScalarValue, plan_err};
 use datafusion::error::Result;
 use datafusion::logical_expr::expr::ScalarFunction;
-use datafusion::logical_expr::{Cast, Expr, ExprSchemable, ScalarUDF, TryCast, cast, when};
+use datafusion::logical_expr::{Cast, Expr, ExprSchemable, ScalarUDF, TryCast, cast, lit, when};
 
 use super::calls::{Call, convert};
 use super::scope::{Scope, text_of};
@@ -15,7 +15,15 @@ use super::{decimal, guards, numbers, times, types};
 /// Returns what replaces a call.
 pub(super) fn function(call: &ScalarFunction, scope: &Scope<'_>, counts_nanoseconds: bool) -> Result<Option<Expr>> {
     let is_decimal = |number| scope.type_of(number).is_decimal();
+    let element = |list| {
+        if let DataType::List(element) = scope.type_of(list) { element.data_type().clone() } else { DataType::Null }
+    };
+    let is_inexact = |list| element(list).is_floating();
+    let has_decimals = |argument| is_decimal(argument) || element(argument).is_decimal();
     Ok(match (call.name(), &call.args[..]) {
+        ("power", [base, exponent]) if is_decimal(base) => {
+            Some(Call::Power.on([base.clone(), cast(exponent.clone(), DataType::Float64)]))
+        }
         // DataFusion takes the scale of the result from a constant, but not from one that it has yet to cast or to compute.
         ("round", [number, places]) if is_decimal(number) && !places.any_column_refs() => {
             let places = guards::simplified(cast(places.clone(), DataType::Int32), &scope.schema)?;
@@ -24,6 +32,30 @@ pub(super) fn function(call: &ScalarFunction, scope: &Scope<'_>, counts_nanoseco
         ("trunc", [number]) if is_decimal(number) => numbers::truncated(number, 0, scope),
         ("trunc", [number, Expr::Literal(ScalarValue::Int64(Some(places)), _)]) if is_decimal(number) => {
             numbers::truncated(number, *places, scope)
+        }
+        ("trunc", [number, _]) if is_decimal(number) => {
+            return plan_err!("`trunc` of a decimal needs a plain number of places. Use `case` for several");
+        }
+        // DataFusion would choose a float of 32 bits.
+        ("trunc", [number, places]) if scope.type_of(number).is_integer() => {
+            Some(call.func.call(vec![cast(number.clone(), DataType::Float64), places.clone()]))
+        }
+        ("to_timestamp", [seconds]) if scope.type_of(seconds).is_floating() && !counts_nanoseconds => {
+            Some(call.func.call(vec![cast(seconds.clone(), Decimal128(28, 6))]))
+        }
+        ("array_to_string", [list, rest @ ..]) if numbers::is_wide(&element(list)) => {
+            Some(call.func.call([&[convert(list.clone(), DataType::new_list(Utf8, true))], rest].concat()))
+        }
+        // Arrow's cast of the floats in a list changes their last digits.
+        (name, all) if name.starts_with("array_") && all.iter().any(is_inexact) && all.iter().any(has_decimals) => {
+            let exact = |list| {
+                if is_inexact(list) {
+                    convert(list.clone(), DataType::new_list(types::DECIMAL, true))
+                } else {
+                    list.clone()
+                }
+            };
+            Some(call.func.call(all.iter().map(exact).collect()))
         }
         ("array_has" | "array_position", [list, value]) => match scope.type_of(list) {
             DataType::List(element) if element.data_type().is_temporal() || numbers::is_wide(element.data_type()) => {
@@ -59,6 +91,12 @@ pub(super) fn function(call: &ScalarFunction, scope: &Scope<'_>, counts_nanoseco
         ("date_part", [unit, duration]) if matches!(scope.type_of(duration), Duration(_)) => {
             text_of(unit).and_then(|unit| times::part_of_duration(unit, duration))
         }
+        ("regexp_like", [text, pattern, flags @ ..]) => {
+            Some(call.func.call([&[text.clone(), kept_regex(pattern)], flags].concat()))
+        }
+        (name, [_, patterns @ ..]) if name.starts_with("to_timestamp") || name == "to_unixtime" => {
+            patterns.iter().filter_map(text_of).try_for_each(times::check_pattern).map(|()| None)?
+        }
         ("to_char", [time, pattern]) if !matches!(scope.type_of(time), Duration(_)) => match text_of(pattern) {
             Some(pattern) if !pattern.contains('%') => {
                 return plan_err!(
@@ -69,6 +107,12 @@ pub(super) fn function(call: &ScalarFunction, scope: &Scope<'_>, counts_nanoseco
         },
         _ => None,
     })
+}
+
+/// Keeps the optimizer from replacing a regular expression wrongly: `like` takes a backslash for an escape, and `.*` is null for null.
+pub(super) fn kept_regex(pattern: &Expr) -> Expr {
+    let endangered = text_of(pattern).filter(|text| *text == ".*" || text.contains(r"\\"));
+    endangered.map_or_else(|| pattern.clone(), |text| lit(format!("()(?:{text})")))
 }
 
 /// Returns the arguments of a `get_field` for a struct that may be missing, or for a map whose keys are no texts.
@@ -105,7 +149,14 @@ pub(super) fn aggregate(name: &str, arguments: &mut [Expr], filter: Option<&Expr
 }
 
 /// Replaces the casts that Arrow computes inexactly, and those that round, which the optimizer would drop from a comparison.
-pub(super) fn exact_cast(expression: Expr, scope: &Scope<'_>) -> Transformed<Expr> {
+pub(super) fn exact_cast(mut expression: Expr, scope: &Scope<'_>) -> Transformed<Expr> {
+    if let Expr::Cast(Cast { expr, field }) | Expr::TryCast(TryCast { expr, field }) = &mut expression
+        && let (from, to) = (scope.type_of(expr), field.data_type())
+        && to.is_decimal()
+        && (from.is_string() || from.is_floating() && *to != types::DECIMAL)
+    {
+        **expr = Call::Digits.on([std::mem::take(&mut **expr)]);
+    }
     let (Expr::Cast(Cast { expr, field }) | Expr::TryCast(TryCast { expr, field })) = &expression else {
         return Transformed::no(expression);
     };

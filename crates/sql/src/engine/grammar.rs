@@ -44,6 +44,10 @@ impl VisitorMut for Standard {
                 let first = LimitClause::LimitOffset { limit: Some(one()), offset: None, limit_by: Vec::new() };
                 subquery.limit_clause.take_if(|limit| *limit == first);
             }
+            // The sign would only apply to the first part of the text.
+            Expr::UnaryOp { expr, .. } if matches!(**expr, Expr::Interval(_)) => {
+                **expr = Expr::Nested(Box::new(take(expr)))
+            }
             _ => regroup(expression),
         }
         ControlFlow::Continue(())

@@ -36,7 +36,7 @@ impl PhysicalOptimizerRule for ReadInOrder {
             2.. => Ok(Transformed::yes(in_order(node, false))),
             _ if self.0 == Dialect::Stored => Ok(Transformed::no(node)),
             _ if adds_nulls(&node) => Ok(Transformed::yes(in_order(node, true))),
-            _ if lists_in_order(&node) => node.map_children(|input| Ok(Transformed::yes(in_order(input, true)))),
+            _ if has_ordered_window(&node) => node.map_children(|input| Ok(Transformed::yes(in_order(input, true)))),
             _ => Ok(Transformed::no(node)),
         };
         keep_order_by(plan.transform_up(wrap).data()?, options)
@@ -75,13 +75,13 @@ fn adds_nulls(node: &Plan) -> bool {
         || node.downcast_ref::<AggregateExec>().is_some_and(|groups| !groups.group_expr().is_single())
 }
 
-/// On input in the opposite order, `array_agg` and `string_agg` would run backwards.
-fn lists_in_order(node: &Plan) -> bool {
+/// On input in the opposite order, `array_agg` and `string_agg` would run backwards, and running aggregates would subtract rows.
+fn has_ordered_window(node: &Plan) -> bool {
     let calls = node
         .downcast_ref()
         .map(WindowAggExec::window_expr)
         .or_else(|| node.downcast_ref().map(BoundedWindowAggExec::window_expr));
-    calls.unwrap_or_default().iter().any(|call| call.name().contains("_agg(") && !call.order_by().is_empty())
+    calls.unwrap_or_default().iter().any(|call| !call.order_by().is_empty())
 }
 
 fn in_order(input: Plan, is_opaque: bool) -> Plan {

@@ -1,7 +1,7 @@
 //! DataFusion as Millpond runs it: one partition, one thread, bounded memory, and no silent overflow.
 //!
 //! A query passes `checks`, `syntax`, `names`, `uniqueness` and `using` on its way to a plan. The analyzer then rewrites expressions (`stored`, `coercion`,
-//! `overflow`), and `optimizer` adds `correlated`, `sets` and `guards`. `dialect` says which of that applies to a batch. `table` and
+//! `overflow`, `frames`), and `optimizer` adds `correlated`, `sets` and `guards`. `dialect` says which of that applies to a batch. `table` and
 //! `batch_time` pass the input of one run to a plan that was made before.
 
 mod average;
@@ -14,6 +14,7 @@ mod correlated;
 mod decimal;
 mod dialect;
 mod fractions;
+mod frames;
 mod functions;
 mod grammar;
 pub(crate) mod guards;
@@ -24,6 +25,7 @@ mod names;
 mod numbers;
 mod optimizer;
 mod overflow;
+mod percentile;
 mod scope;
 pub(crate) mod sets;
 pub(crate) mod stored;
@@ -116,6 +118,7 @@ pub(crate) fn session(config: SessionConfig, environment: Arc<RuntimeEnv>) -> Se
             .scalar_functions()
             .get_or_insert_default()
             .extend([calls::Call::AsText, calls::Call::Untyped, calls::Call::Apart].map(|call| Arc::new(call.into())));
+        state.aggregate_functions().get_or_insert_default().push(Arc::new(percentile::Percentile::default().into()));
         let mut analyzer = Analyzer::new().rules;
         // The last rule is DataFusion's own coercion.
         analyzer.insert(analyzer.len() - 1, Arc::new(stored::CastStored));
@@ -127,6 +130,7 @@ pub(crate) fn session(config: SessionConfig, environment: Arc<RuntimeEnv>) -> Se
             .with_type_planner(Arc::new(syntax::Planner))
             .with_relation_planners(vec![Arc::new(uniqueness::Enclosed)])
             .with_analyzer_rules(analyzer)
+            .with_analyzer_rule(Arc::new(frames::OwnFrames))
             .with_optimizer_rules(optimizer::rules());
     }
     let context = SessionContext::new_with_state(state.build());

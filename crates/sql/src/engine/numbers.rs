@@ -104,7 +104,9 @@ pub(super) fn arithmetic(left: Expr, operator: Operator, right: Expr, scope: &Sc
         return integers(left, operator, right, scope, dialect);
     }
     let has = |test: fn(&DataType) -> bool| types.iter().any(test);
-    if (has(is_wide) || has(DataType::is_decimal) && has(DataType::is_floating))
+    // Arrow cuts a quotient off after four more places than the dividend has.
+    let needs_places = has(DataType::is_floating) || operator == Operator::Divide && dialect == Dialect::Integers;
+    if (has(is_wide) || has(DataType::is_decimal) && needs_places)
         && let Some((left, right)) = exact(&left, scope).zip(exact(&right, scope))
     {
         return decimals(left, operator, right, scope);

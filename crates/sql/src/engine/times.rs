@@ -13,9 +13,11 @@ use datafusion::arrow::datatypes::{
 };
 use datafusion::arrow::error::ArrowError;
 use datafusion::common::tree_node::{TreeNode, TreeNodeRecursion};
-use datafusion::common::{ScalarValue, exec_err};
+use datafusion::common::{ScalarValue, exec_err, plan_err};
 use datafusion::error::Result;
-use datafusion::logical_expr::{ColumnarValue, Expr, ScalarFunctionArgs, ScalarUDF, ScalarUDFImpl, Signature, lit};
+use datafusion::logical_expr::{
+    ColumnarValue, Expr, Operator, ScalarFunctionArgs, ScalarUDF, ScalarUDFImpl, Signature, binary_expr, lit,
+};
 
 use super::calls::{Call, convert};
 use super::scope::{Scope, text_of};
@@ -76,7 +78,7 @@ fn is_since_epoch(time: &Expr, scope: &Scope<'_>) -> bool {
 }
 
 /// Returns whether a time stands for what the clocks of its zone show, as a point in time `at time zone` does.
-fn is_on_clocks(time: &Expr, scope: &Scope<'_>) -> bool {
+pub(super) fn is_on_clocks(time: &Expr, scope: &Scope<'_>) -> bool {
     match (time, Call::of(time)) {
         _ if !matches!(scope.type_of(time), Timestamp(_, Some(zone)) if *zone != *UTC) => false,
         (Expr::Column(column), _) => scope.comes_from(column, is_on_clocks),
@@ -90,6 +92,33 @@ fn is_on_clocks(time: &Expr, scope: &Scope<'_>) -> bool {
 /// Returns a local time in the form that `at time zone` gives to a point in time.
 pub(super) fn on_clocks(local: Expr, zoned: DataType) -> Expr {
     convert(convert(local, zoned.clone()), zoned)
+}
+
+/// Adds or subtracts the hours of the clocks, if a time stands for these.
+pub(super) fn by_clocks(left: &Expr, operator: Operator, right: &Expr, scope: &Scope<'_>) -> Option<Expr> {
+    let local = |operand: &Expr| match scope.type_of(operand) {
+        Timestamp(unit, _) => is_on_clocks(operand, scope).then(|| convert(operand.clone(), Timestamp(unit, None))),
+        of => matches!(of, Interval(_) | Duration(_)).then(|| operand.clone()),
+    };
+    let result = binary_expr(local(left)?, operator, local(right)?);
+    match (scope.type_of(left), scope.type_of(right)) {
+        (zoned @ Timestamp(..), _) | (_, zoned @ Timestamp(..)) => Some(on_clocks(result, zoned)),
+        _ => None,
+    }
+}
+
+/// Refuses a pattern with only a part of a time of day, of which DataFusion would read nothing.
+pub(super) fn check_pattern(pattern: &str) -> Result<()> {
+    let has = |letters: &str| {
+        let mut fields = pattern.split('%').skip(1).map(|field| field.trim_start_matches(['-', '_', '0']));
+        fields.any(|field| field.starts_with(|letter| letters.contains(letter)))
+    };
+    if has("HkIlM") && !(has("M") && (has("Hk") || has("Il") && has("pP"))) {
+        return plan_err!(
+            "each time of the pattern '{pattern}' would be midnight. It needs %M, and %H or both %I and %p"
+        );
+    }
+    Ok(())
 }
 
 /// Returns whether a `date_bin` asks for the days of a zone. DataFusion would count those of UTC.
@@ -111,8 +140,8 @@ fn has_part(whole: &Expr, test: impl Fn(&Expr) -> bool) -> bool {
 }
 
 /// Gives one type to times that are compared, or that take each other's place. DataFusion would choose the coarsest unit, and
-/// take a day for longer than any number of hours.
-pub(super) fn unify(values: &mut [(&mut Expr, &Scope<'_>)]) {
+/// take a day for longer than any number of hours. With `by_clocks`, local times of one zone lose it too.
+pub(super) fn unify(values: &mut [(&mut Expr, &Scope<'_>)], by_clocks: bool) {
     let (mut unit, mut zones) = (Microsecond, Vec::new());
     for (value, scope) in &*values {
         if let Timestamp(own, zone) = scope.type_of(value) {
@@ -126,7 +155,8 @@ pub(super) fn unify(values: &mut [(&mut Expr, &Scope<'_>)]) {
     // No zone would keep the hours and days of all others.
     let first = zones.iter().flatten().next();
     let on_clocks = values.iter().filter(|(value, scope)| is_on_clocks(value, scope)).count();
-    let is_local = on_clocks > 1 && zones.iter().flatten().any(|zone| Some(zone) != first);
+    let has_several = zones.iter().flatten().any(|zone| Some(zone) != first);
+    let is_local = on_clocks > 1 && (has_several || by_clocks);
     let timestamp = (!zones.is_empty()).then(|| Timestamp(unit, first.filter(|_| !is_local).cloned()));
     for (value, scope) in values {
         match (scope.type_of(value), &timestamp) {
@@ -146,9 +176,10 @@ pub(super) fn unify(values: &mut [(&mut Expr, &Scope<'_>)]) {
     }
 }
 
-fn has_whole_days(step: &Expr) -> bool {
+pub(super) fn has_whole_days(step: &Expr) -> bool {
     match (step, Call::of(step)) {
         (Expr::Literal(ScalarValue::IntervalMonthDayNano(Some(step)), _), _) => step.nanoseconds % (1000 * DAY_US) == 0,
+        (Expr::Negative(step), _) => has_whole_days(step),
         (_, Some((Call::Repeated, [step, _]))) => has_whole_days(step),
         _ => false,
     }

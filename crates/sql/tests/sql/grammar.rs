@@ -4,6 +4,14 @@ use millpond_connector::doubt::{Doubts, Edition};
 
 use crate::types::check;
 
+fn check_in_edition(cases: &str) {
+    let checked = Doubts::new(Edition { number: 2, ..Edition::default() }).run(|| {
+        check(cases);
+        Ok(())
+    });
+    checked.unwrap();
+}
+
 #[test]
 fn is_distinct_from_ends_before_and_and_or() {
     check(
@@ -50,9 +58,8 @@ fn date_bin_counts_the_days_of_a_zone() {
 
 #[test]
 fn in_the_edition_a_share_of_whole_cents_is_rounded_once() {
-    let in_edition = Doubts::new(Edition { number: 2, ..Edition::default() }).run(|| {
-        check(
-            "ceil(refund * 0.07) => 0.0 280.0 7.0
+    check_in_edition(
+        "ceil(refund * 0.07) => 0.0 280.0 7.0
             cast(refund * 0.29 as bigint) => 0 1160 29
             round(refund / 2 * 0.29) => 0.0 15.0 580.0
             floor(cents / 1.1) => 1000.0 1090.0 1181.0
@@ -63,8 +70,90 @@ fn in_the_edition_a_share_of_whole_cents_is_rounded_once() {
             sum(tip) * 0.1 + 0.2 => 0.3
             select count(*) from (select tip * 1999 * 0.01 f, price from batch) where f = price + 10.49 => 1
             max(cents * 0.5 / refund) => inf",
-        );
-        Ok(())
-    });
-    in_edition.unwrap();
+    );
+}
+
+#[test]
+fn a_cast_to_a_decimal_takes_the_digits_as_they_are_written() {
+    check(
+        "max(cast(tip * 1.005 as decimal(10, 2))) => 1.01
+        max(try_cast(tip * -0.285 as decimal(10, 2))) => -0.29
+        max(cast(tip * 123456789 / 100.0 as numeric)) => 1234567.8900000000
+        max(cast(tip * 1e-300 as decimal(10, 2)) + cast(tip * 1e20 as decimal(30, 0))) => 100000000000000000000.00
+        try_cast(cents * 1e300 as decimal(10, 2)) => - - -
+        select try_cast(t as decimal(10, 2)) d from (values (''), ('-'), (' .'), ('.5'), ('1e3'), ('ten')) v(t) => - - - - 0.50 1000.00
+        cast(substr(shop, 2) as decimal(10, 2)) => ! Cannot cast",
+    );
+    check_in_edition(
+        "max(round(cast(tip as decimal(12, 0)) / 3 * 1000000, 2)) => 333333.33
+        max(round(100 / cast(tip * 365 as decimal(12, 2)) * 1000000, 2)) => 273972.60",
+    );
+}
+
+#[test]
+fn in_the_edition_local_times_count_the_hours_of_their_clocks() {
+    let berlin = |time| format!("(timestamptz '2026-{time}:00Z' at time zone 'Europe/Berlin')");
+    let [spring, eve, autumn] = ["03-29 01:30", "03-28 22:30", "10-25 00:30"].map(berlin);
+    check_in_edition(&format!(
+        "select cast({spring} - interval '3 hours' as date) => 2026-03-29
+        select cast(interval '9 hours' + date_trunc('day', {autumn}) as timestamp) => 2026-10-25T09:00:00
+        select {autumn} - interval '5 minutes' < {autumn} => true
+        select extract(epoch from {spring} - {eve}) / 3600 => 4.0"
+    ));
+}
+
+#[test]
+fn aggregates_see_exactly_their_rows() {
+    check(
+        "select first_value(cents order by cents desc) filter (where tip <> 5) from batch group by shop => - 1100
+        select last_value(cents order by cents) filter (where tip < 5) from batch group by shop => - 1100
+        select max(price) filter (where tip <> 5) from batch group by shop => - 9.50
+        sum(case cents when 1100 then 1e30 else 1 end) over (order by cents rows 1 preceding) => 1e30 1e30 2.0
+        select m from (select row_number() over (order by cents) n, min(tip) over (order by cents desc) m from batch) where n > 0 => - - 1
+        select m from (select row_number() over (order by cents desc) n, min(nullif(refund, 0)) over (order by cents) m from batch) where n > 0 => - 100 100
+        string_agg(shop, '') over (order by cents rows 1 preceding) => a aa ab
+        round(percentile_cont(0.95) within group (order by refund), 6) => 3610.0
+        round(percentile_cont(0.05) within group (order by refund desc), 6) => 3610.0
+        select percentile_cont(tip, 0.3) from batch group by shop => - 1.0
+        percentile_cont(cents, 1.5) => ! between 0.0 and 1.0",
+    );
+}
+
+#[test]
+fn no_part_of_an_expression_is_dropped() {
+    check(
+        r"round(sum(price), 2) filter (where shop = 'a') => ! `round` takes no `filter`
+        abs(cents) over () => ! `abs` takes no `filter`
+        count(*) over (order by sold range 3600 preceding) => ! needs a unit
+        count(*) over (order by cast(sold as date) range interval '36 hours' preceding) => ! Cast the date
+        count(*) over (order by cast(sold as date) range between interval '2' day preceding and 0 following) => 3 3 3
+        to_timestamp('2026030113', '%Y%m%d%H') => ! would be midnight
+        to_unixtime('20260301 01:30', '%Y%m%d %I:%M') => ! would be midnight
+        select to_timestamp('20260301 1:30 PM', '%Y%m%d %-I:%M %p') => 2026-03-01T13:30:00
+        min(sold + -interval '1 day 2 hours') => 2026-02-28T06:00:00Z
+        where shop || '\x' ~ 'b\\' => 1300
+        where regexp_like(shop || '\x', '^b\\x') => 1300
+        nullif(shop, 'a') ~ '.*' => - - true",
+    );
+}
+
+#[test]
+fn functions_keep_the_digits_of_decimals() {
+    check(
+        "min(round(1000 * power(cast(price - 1.4 as decimal(5, 2)), 10), 2)) => 2593.74
+        power(price, 3) => 1000000 15.625 857.375
+        max(pow(price, -2)) => 0.16
+        max(power(price, 0.5)) => 10
+        power(nullif(price, 100), 0) => - 1 1
+        power(price, 100) => ! more than 38 digits
+        power(-price, 0.5) => ! no decimal
+        where price = any([2.5, 19.99]) => 1300
+        where price + 10.49 <> all([2.5, 19.99]) => 1200 1300
+        where array_has_any([price + 10.49], [19.99]) => 1100
+        array_position([9.5, 2.5], price) => - 1 2
+        array_to_string(array_agg(price + 1 order by cents), ',') => 10.5,101,3.5
+        max(trunc(tip * 199901999, -2)) => 199901900.0
+        trunc(price, tip) => ! plain number of places
+        max(to_timestamp(tip * 1774996201123 / 1000.0)) => 2026-03-31T22:30:01.123",
+    );
 }

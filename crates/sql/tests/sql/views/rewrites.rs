@@ -150,3 +150,37 @@ fn names_mean_what_they_do_in_standard_sql() {
 true);
     assert_right("select sum(b) over v from s window w as (partition by c), v as (w order by b)", false);
 }
+
+#[test]
+fn a_frame_has_only_its_own_rows() {
+    let calls = [
+        "sum(d)",
+        "count(*)",
+        "min(a)",
+        "max(c)",
+        "round(avg(f) * 1e6)",
+        "round(stddev(a) * 1e6)",
+        "count(distinct b)",
+    ];
+    let frames = [
+        "order by ts range between interval '2 seconds' preceding and interval '1 second' preceding",
+        "order by ts desc range between interval '1 second' following and interval '3 seconds' following",
+        "partition by b order by ts, a, c, d, f rows 1 preceding",
+        "order by a range between current row and unbounded following",
+    ];
+    for filter in ["", "filter (where c <> 'x')"] {
+        let over = |frame| calls.map(|call| call.replacen(')', &format!(") {filter} over ({frame})"), 1)).join(", ");
+        assert_right(&frames.map(|frame| format!("select {} from e", over(frame))).join("\n"), false);
+    }
+}
+
+#[test]
+fn lead_and_lag_can_ignore_nulls() {
+    let calls = ["lead(a", "lead(a, 2", "lag(a", "lag(a, 2, 7", "lead(d, 1, 0", "lead(c, -1"];
+    let query = |call| {
+        format!(
+            "select a, {call} ignore nulls) over w, cume_dist() over w < 1 from e window w as (order by ts, a, c, d)"
+        )
+    };
+    assert_right(&calls.map(query).join("\n"), false);
+}
