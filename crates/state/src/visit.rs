@@ -13,7 +13,7 @@ use crate::partition::Partition;
 use crate::place::{Place, other_type};
 use crate::rows::SHARD_BYTES;
 use crate::slot::Slot;
-use crate::table::{CHANGED, REFERENCED, STORED};
+use crate::table::{CHANGED, Entry, REFERENCED, STORED};
 use crate::task::Core;
 use crate::values::AnyPartition;
 use millpond_connector::codec::AnyCodec;
@@ -72,7 +72,8 @@ pub(crate) struct Seen<'a> {
 }
 
 impl Seen<'_> {
-    fn begin_change(&mut self, value: &dyn Place) {
+    #[inline]
+    fn begin_change(&mut self, value: &(impl Place + ?Sized)) {
         if !std::mem::replace(&mut self.progress.changed, true)
             && let Some(before) = &mut self.before
             && let Err(error) = value.encode(self.codec, before)
@@ -80,6 +81,12 @@ impl Seen<'_> {
             self.progress.error = Some(error.into());
         }
     }
+}
+
+/// The wide loads of `memcmp` would wait for the narrow stores that have just written a short value.
+#[inline]
+fn is_same(one: &[u8], other: &[u8]) -> bool {
+    if one.len() <= 16 { one.iter().eq(other) } else { one == other }
 }
 
 /// Visits a value of any type, and returns whether to go on.
@@ -96,6 +103,46 @@ pub(crate) struct Progress {
     start: usize,
     changed: bool,
     error: Option<Error>,
+}
+
+impl Progress {
+    #[inline]
+    fn begin<'a>(
+        &'a mut self,
+        slot: u32,
+        key: &'a KeyBytes,
+        flags: u8,
+        undo: &'a mut Vec<u8>,
+        codec: AnyCodec,
+    ) -> Seen<'a> {
+        let is_first = flags & CHANGED == 0;
+        *self = Progress { slot: is_first.then_some(slot), start: undo.len(), changed: false, error: None };
+        Seen { slot: Some(Slot(slot)), key: key.as_bytes(), before: is_first.then_some(undo), codec, progress: self }
+    }
+
+    /// Ends a visit and returns true, unless it has made the task's first change to the encoding of its value.
+    #[inline]
+    fn ends_unchanged(
+        &mut self,
+        value: &(impl Place + ?Sized),
+        undo: &mut Vec<u8>,
+        codec: AnyCodec,
+        scratch: &mut Vec<u8>,
+    ) -> Result<bool> {
+        if self.changed && self.slot.is_some() {
+            if self.error.is_some() || value.get().is_none() {
+                return Ok(false);
+            }
+            scratch.clear();
+            value.encode(codec, scratch)?;
+            if !is_same(scratch, &undo[self.start..]) {
+                return Ok(false);
+            }
+            undo.truncate(self.start);
+        }
+        self.slot = None;
+        Ok(true)
+    }
 }
 
 impl<V: StateValue> Visit<'_, V> {
@@ -152,8 +199,20 @@ impl<V: StateValue> Partition<V> {
         &mut self,
         mut visit: impl FnMut(&mut Visit<'_, V>) -> Result<(), E>,
     ) -> Result<(), E> {
+        self.core().begin_visits()?;
+        let mut scratch = Vec::new();
+        for slot in 0..self.0.table.entries.all.len() as u32 {
+            let Core { table, undo_bytes, form, visiting, .. } = &mut self.0;
+            let Entry { key, flags, value: value @ Some(_), .. } = &mut table.entries.all[slot as usize] else {
+                continue;
+            };
+            visit(&mut Visit { seen: visiting.begin(slot, key, *flags, undo_bytes, form.codec), value })?;
+            if !visiting.ends_unchanged(value, undo_bytes, form.codec, &mut scratch)? {
+                self.core().end_visit(slot)?;
+            }
+        }
         let mut outcome = Ok(());
-        let visited = self.core().visit_all(&mut |seen, value| {
+        let visited = self.core().visit_evicted(&mut |seen, value| {
             let Some(value) = (value as &mut dyn Any).downcast_mut() else { other_type() };
             outcome = visit(&mut Visit { seen, value });
             outcome.is_ok()
@@ -178,21 +237,30 @@ impl Core {
         outcome.map(drop)
     }
 
-    fn visit_all(&mut self, visit: Visitor<'_>) -> Result<()> {
+    fn begin_visits(&mut self) -> Result<()> {
         self.operator.shared.check_poison()?;
         if !self.misses.is_empty() {
             return Err(Error::misuse("load_misses comes before visit_all"));
         }
         self.check_spills()?;
         self.open_task();
+        Ok(())
+    }
+
+    fn visit_all(&mut self, visit: Visitor<'_>) -> Result<()> {
+        self.begin_visits()?;
         let mut scratch = Vec::new();
         for slot in 0..self.table.entries.len() as u32 {
             if !self.visit_slot(slot, &mut scratch, visit)? {
                 return Ok(());
             }
         }
+        self.visit_evicted(visit)
+    }
+
+    fn visit_evicted(&mut self, visit: Visitor<'_>) -> Result<()> {
         if !matches!(self.evicted, Evicted::Nothing) {
-            self.visit_stored(&mut scratch, visit)?;
+            self.visit_stored(&mut Vec::new(), visit)?;
         }
         self.report();
         Ok(())
@@ -205,44 +273,25 @@ impl Core {
         if entry.value.is_none() {
             return Ok(true);
         }
-        let known = entry.flags & CHANGED != 0;
-        self.visiting =
-            Progress { slot: (!known).then_some(slot), start: self.undo_bytes.len(), changed: false, error: None };
-        let seen = Seen {
-            slot: Some(Slot(slot)),
-            key: entry.key.as_bytes(),
-            before: (!known).then_some(&mut self.undo_bytes),
-            codec: self.form.codec,
-            progress: &mut self.visiting,
-        };
+        let seen = self.visiting.begin(slot, &entry.key, entry.flags, &mut self.undo_bytes, self.form.codec);
         if !visit(seen, &mut entry.value) {
             return Ok(false);
         }
-        if self.visiting.changed && !known {
-            self.end_visit(slot, scratch)?;
+        if !self.visiting.ends_unchanged(&entry.value, &mut self.undo_bytes, self.form.codec, scratch)? {
+            self.end_visit(slot)?;
         }
-        self.visiting.slot = None;
         Ok(true)
     }
 
-    /// Records the change made by a visit, unless the encoding is the same as before.
-    fn end_visit(&mut self, slot: u32, scratch: &mut Vec<u8>) -> Result<()> {
+    /// Records the change made by a visit.
+    fn end_visit(&mut self, slot: u32) -> Result<()> {
         if let Some(error) = self.visiting.error.take() {
             // The previous value could not be encoded, so it cannot be restored.
             self.operator.poison(&error);
             return Err(error);
         }
-        let start = self.visiting.start;
-        let value = &self.table.entries[slot as usize].value;
-        if !value.is_none() {
-            scratch.clear();
-            value.encode(self.form.codec, scratch)?;
-            if scratch[..] == self.undo_bytes[start..] {
-                self.undo_bytes.truncate(start);
-                return Ok(());
-            }
-        }
-        self.note_change(slot, start);
+        self.note_change(slot, self.visiting.start);
+        self.visiting.slot = None;
         Ok(())
     }
 

@@ -176,7 +176,6 @@ impl RocksDatabase {
         let mut options = ReadOptions::default();
         // A scan would evict the blocks of point reads from the cache.
         options.fill_cache(false);
-        options.set_readahead_size(1 << 20);
         if let Some(to) = to {
             options.set_iterate_upper_bound(to);
         }
