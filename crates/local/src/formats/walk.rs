@@ -189,7 +189,7 @@ impl<'a> Walk<'a> {
         }
         let text = self.text;
         let record = self.take(Search::BinaryLine)?;
-        let line = text[..record.bytes.len().div_ceil(self.width)].strip_suffix(b"\r");
+        let line = text[..self.length_of(&record)].strip_suffix(b"\r");
         Some(Record { bytes: line.map_or(record.bytes, |line| &record.bytes[..line.len() * self.width]), ..record })
     }
 
@@ -251,7 +251,7 @@ impl<'a> Walk<'a> {
                 self.passed.repeated_headers += 1;
                 continue;
             }
-            if record.fault.is_some() || !is_blank(&text[..record.bytes.len().div_ceil(self.width)], Some(dialect)) {
+            if record.fault.is_some() || !is_blank(&text[..self.length_of(&record)], Some(dialect)) {
                 return Some(record);
             }
         }
@@ -318,6 +318,12 @@ impl<'a> Walk<'a> {
             self.advance(1);
         }
         (!self.text.is_empty()).then_some(())
+    }
+
+    /// Returns the number of units in a record. A division would take a fifth of the time of a scan.
+    #[inline]
+    fn length_of(&self, record: &Record<'_>) -> usize {
+        (record.bytes.len() + self.width - 1) >> self.width.trailing_zeros()
     }
 
     /// Returns the text in which the next record must end.

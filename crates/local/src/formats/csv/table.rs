@@ -59,14 +59,29 @@ impl<'a> Row<'a> {
     #[doc(hidden)]
     #[inline]
     pub fn cells(self) -> impl Iterator<Item = Cell<'a>> {
-        self.all_cells().filter(|cell| cell.column.is_named || !cell.is_blank())
+        std::iter::successors(self.next_place(0), move |at| self.next_place(at + 1)).filter_map(move |at| self.cell(at))
     }
 
     #[doc(hidden)]
     #[inline]
     pub fn all_cells(self) -> impl Iterator<Item = Cell<'a>> {
-        let Row { columns, text, cells, notation } = self;
-        columns.iter().zip(cells).map(move |(column, cell)| Cell { column, text: &text[cell.clone()], notation })
+        (0..self.columns.len()).map_while(move |at| self.cell(at))
+    }
+
+    /// Returns the first of the [`cells`](Self::cells) from a place on.
+    #[inline]
+    pub(super) fn next_place(&self, from: usize) -> Option<usize> {
+        let is_filled = |at| self.cell(at).is_some_and(|cell| !cell.is_blank());
+        (from..self.columns.len().min(self.cells.len())).find(|at| self.columns[*at].is_named || is_filled(*at))
+    }
+
+    #[inline(always)]
+    pub(super) fn cell(&self, at: usize) -> Option<Cell<'a>> {
+        Some(Cell {
+            column: self.columns.get(at)?,
+            text: &self.text[self.cells.get(at)?.clone()],
+            notation: self.notation,
+        })
     }
 
     /// Returns the reason for a field that has no column.

@@ -114,11 +114,11 @@ impl<'de> Deserializer<'de> for OfRow<'_> {
     type Error = Error;
 
     fn deserialize_any<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value> {
-        visitor.visit_map(Cells { rest: self.0.cells(), current: None, json: self.1 })
+        visitor.visit_map(Cells { row: &self.0, passed: 0, json: self.1 })
     }
 
     fn deserialize_seq<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value> {
-        visitor.visit_seq(Cells { rest: self.0.all_cells(), current: None, json: self.1 })
+        visitor.visit_seq(Cells { row: &self.0, passed: 0, json: self.1 })
     }
 
     fn deserialize_tuple<V: Visitor<'de>>(self, _: usize, visitor: V) -> Result<V::Value> {
@@ -139,37 +139,40 @@ impl<'de> Deserializer<'de> for OfRow<'_> {
     }
 }
 
-struct Cells<'a, I> {
-    rest: I,
-    current: Option<Cell<'a>>,
+struct Cells<'a> {
+    row: &'a Row<'a>,
+    passed: usize,
     json: Json<'a>,
 }
 
-#[inline]
+#[inline(always)]
 fn read<'de, S: DeserializeSeed<'de>>(seed: S, json: Json<'_>, cell: Cell<'_>) -> Result<S::Value> {
     seed.deserialize(OfCell(cell, json)).map_err(|why| Error::Other(cell.refuse(why)))
 }
 
-impl<'de, 'a, I: Iterator<Item = Cell<'a>>> de::MapAccess<'de> for Cells<'a, I> {
+impl<'de> de::MapAccess<'de> for Cells<'_> {
     type Error = Error;
 
     #[inline]
     fn next_key_seed<S: DeserializeSeed<'de>>(&mut self, seed: S) -> Result<Option<S::Value>> {
-        self.current = self.rest.next();
-        self.current.map(|cell| seed.deserialize(StrDeserializer::new(&cell.column.name))).transpose()
+        let Some(at) = self.row.next_place(self.passed) else { return Ok(None) };
+        self.passed = at + 1;
+        seed.deserialize(StrDeserializer::new(&self.row.columns[at].name)).map(Some)
     }
 
     #[inline]
     fn next_value_seed<S: DeserializeSeed<'de>>(&mut self, seed: S) -> Result<S::Value> {
-        read(seed, self.json, self.current.ok_or_else(|| Error::custom("the type asks for a value before its name"))?)
+        let cell = self.row.cell(self.passed.wrapping_sub(1));
+        read(seed, self.json, cell.ok_or_else(|| Error::custom("the type asks for a value before its name"))?)
     }
 }
 
-impl<'de, 'a, I: Iterator<Item = Cell<'a>>> de::SeqAccess<'de> for Cells<'a, I> {
+impl<'de> de::SeqAccess<'de> for Cells<'_> {
     type Error = Error;
 
     fn next_element_seed<S: DeserializeSeed<'de>>(&mut self, seed: S) -> Result<Option<S::Value>> {
-        self.rest.next().map(|cell| read(seed, self.json, cell)).transpose()
+        self.passed += 1;
+        self.row.cell(self.passed - 1).map(|cell| read(seed, self.json, cell)).transpose()
     }
 }
 
