@@ -228,6 +228,23 @@ fn windows_are_merged_for_a_number_of_tasks_that_is_no_multiple() {
 }
 
 #[test]
+fn the_records_of_a_plain_window_follow_their_keys() {
+    fn with_records(clicks: DStream<'_, Click>, out: &Collection) {
+        mergeable(clicks.clone(), out);
+        let shuffled = clicks.map(|(key, time_ms)| ((key.to_string(), key), time_ms)).shuffle("for-window");
+        let recent = shuffled.map_values(|_| 1_u64).window("recent", minutes(10), seconds(1));
+        recent.reduce_by_key(|a, b| a + b).map(|((_, key), count)| (key, count)).sink("recent-out", out.sink());
+    }
+    for (before, after) in [(1, 2), (3, 2)] {
+        let new = continued(&stopped(before, with_records), after);
+        new.start_all("three");
+        until("a slide", || {
+            BTreeMap::from_iter(new.output("recent-out")) == (0..KEYS).map(|key| (key, 4_u64)).collect()
+        });
+    }
+}
+
+#[test]
 fn a_refusal_leaves_the_old_application_as_it_was() {
     let old = Application::new(2, with_window);
     assert!(old.successor(4).refusal().contains("has never run"));

@@ -18,6 +18,7 @@ pub(super) enum Operator {
     Collected,
     TimedOut,
     Window,
+    RoutedWindow,
     GroupedWindow,
     ReducedWindow,
     InverseWindow,
@@ -67,7 +68,7 @@ pub(super) struct Bank {
 /// Returns the operators with random settings. Joins have many shuffles, so there is only one.
 pub(super) fn random(dice: &mut Dice) -> Vec<Branch> {
     use Operator::*;
-    let by_arrival = [Window, GroupedWindow, ReducedWindow, InverseWindow, TotalWindow, CountedWindow];
+    let by_arrival = [Window, GroupedWindow, ReducedWindow, InverseWindow, TotalWindow, CountedWindow, RoutedWindow];
     let others = [
         Records,
         Charged,
@@ -134,7 +135,7 @@ impl Branch {
                 let pairs = streams.others.clone().map(|(_, number)| (number.to_string(), number));
                 pairs.shuffle(&self.name("keys")).map_with_state(name, hold).timeout(length)
             }
-            Operator::Window if self.route == Route::Gathered => routed().window(name, length, slide),
+            Operator::RoutedWindow => routed().window(name, length, slide),
             Operator::Window => streams.others.clone().window(name, length, slide),
             Operator::GroupedWindow => routed().group_by_key_and_window(name, length, slide).flat_map_values(|all| all),
             Operator::ReducedWindow => routed().reduce_by_key_and_window(name, add, length, slide),

@@ -43,8 +43,8 @@ pub(crate) struct GraphParts {
     pub(crate) shuffles: Option<Arc<super::delivery::receive::Shuffles>>,
     /// Which task of a cluster has a key, for each operator that has every key in only one.
     pub(crate) homes: BTreeMap<String, super::Home>,
-    /// The windows whose records may be in any task.
-    pub(crate) homeless: Vec<String>,
+    /// The windows of plain records, each with the home of their keys, or with none if they may be in any task.
+    pub(crate) plain_windows: BTreeMap<String, Option<super::Home>>,
     /// The states that are the same in all tasks, and their sources.
     pub(crate) replicated: Vec<Arc<str>>,
     /// How the names of their files in the store of checkpoints begin.

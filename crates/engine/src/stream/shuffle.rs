@@ -61,14 +61,15 @@ impl<'g, K: Key, V: Serialize + DeserializeOwned + Send + 'static> DStream<'g, (
         let (outgoing, merge) = (self.outgoing(storage.task.count), self.merge.clone());
         let (scope, upstream) = (self.scope_of_shuffled(), self.in_scope(Scope::Own));
         let (wire, keys) = (Wire::new(), graph.key_type::<K>(name));
-        let of_reader = keys.codec();
+        let (of_reader, sent_by) = (keys.codec(), keys.clone());
         upstream.sink_encoded(
             &format!("{name}.out"),
             Boxed(sink),
             |pair| serde_json::to_value(pair),
             move |(key, value), _, out| wire.by_key(&keys.codec(), key, &(), value, out),
         );
-        let received = graph.add_shuffle(name, source, |_| Route::ByShard, outgoing).divisible(true);
+        let mut received = graph.add_shuffle(name, source, |_| Route::ByShard, outgoing).divisible(true);
+        received.lineage.keys = Some(sent_by);
         let pairs = received.try_map(move |record| wire.pair(&of_reader, &record.key, &record.value)).screened(name);
         let Some(merge) = merge.filter(|_| scope != Scope::WholeKeys) else { return pairs.in_scope(scope) };
         graph.needs_batches(&pairs.lineage);

@@ -3,6 +3,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
+use crate::stream::state::KeyType;
+
 /// What the batches of a stream are made of. Later variants depend more on their bounds.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Content {
@@ -30,6 +32,8 @@ pub(crate) struct Lineage {
     pub(crate) repeats: Option<Arc<str>>,
     /// The last shuffle on each way.
     pub(crate) nearest: BTreeSet<usize>,
+    /// The keys by which that shuffle has sent its pairs.
+    pub(crate) keys: Option<Arc<KeyType>>,
     /// All records come from these shuffles, through operators without state. So the stream can be computed in rounds.
     pub(crate) is_divisible: bool,
     /// The shuffles on each way from a source, or from an operator that repeats its results in later batches.

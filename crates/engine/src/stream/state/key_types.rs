@@ -15,6 +15,7 @@ use crate::stream::{Graph, GraphParts};
 type CheckClasses = fn(&str, &BTreeSet<String>) -> Result<()>;
 
 /// The keys of some operators. Their codec is settled when the state is opened.
+#[derive(Debug)]
 pub(crate) struct KeyType {
     of: TypeId,
     merging: KeyCodec,

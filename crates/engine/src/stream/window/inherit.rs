@@ -5,21 +5,14 @@
 
 use std::collections::BTreeMap;
 
-use millpond_connector::codec::{self, KeyCodec};
+use millpond_connector::codec;
 use millpond_connector::error::Result;
-use millpond_state::KeyBytes;
 
 use super::panes::{CHUNK_RECORDS, GROUP_SHIFT};
 use super::rows::{List, Row};
 use super::run::Slide;
-use crate::rdd::{Key, Value};
-use crate::stream::state::{Heritage, Rows, Stateful};
-
-pub(super) type KeyOf<T> = fn(&KeyCodec, &T) -> Result<KeyBytes>;
-
-pub(super) fn key_of<K: Key, V>(codec: &KeyCodec, (key, _): &(K, V)) -> Result<KeyBytes> {
-    Ok(KeyBytes::encode_with(codec, key)?)
-}
+use crate::rdd::Value;
+use crate::stream::state::{Heritage, Rows, Share, Stateful};
 
 /// The panes of one group.
 pub(super) struct Inherited<T> {
@@ -48,14 +41,15 @@ pub(super) fn panes<T: Value, W: Slide<T>>(
     let slid_ms = last_slide_ms(heritage.clock_ms, slide_ms);
     table.rebuild(heritage, &mut |keys, parents| {
         let (mut groups, codec) = (BTreeMap::<u32, Inherited<T>>::new(), table.key_codec());
-        let is_own = |record: &T| {
-            W::KEY_OF.is_none_or(|key_of| key_of(&codec, record).is_ok_and(|key| heritage.share.has(key.as_bytes())))
-        };
         for (parent, rows) in parents {
             for (group, mut old) in
                 moved::<T, W>(rows, last_slide_ms(parent.clock_ms, slide_ms), slid_ms, heritage.clock_ms.0)?
             {
-                old.panes.values_mut().for_each(|(records, _)| records.retain(is_own));
+                for (records, _) in old.panes.values_mut().filter(|_| heritage.share != Share::All) {
+                    for record in std::mem::take(records) {
+                        records.extend(heritage.share.has(work.key_of(&codec, &record)?.as_bytes()).then_some(record));
+                    }
+                }
                 work.settle(&mut old, slid_ms, &codec)?;
                 let all = groups.entry(group).or_default();
                 all.turned = all.turned.max(old.turned);

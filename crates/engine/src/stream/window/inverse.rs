@@ -3,9 +3,9 @@
 
 use std::sync::Arc;
 
+use millpond_state::KeyBytes;
 use serde::{Deserialize, Serialize};
 
-use super::inherit::{KeyOf, key_of};
 use super::keys::{Stays, fold_panes, is_orphan, look_up, put_out};
 use super::panes::{Pane, Panes, Row};
 use super::rows::List;
@@ -49,11 +49,14 @@ where
         }
     });
 
-    const KEY_OF: Option<KeyOf<(K, V)>> = Some(key_of);
     const HAS_ROWS_OF_KEYS: bool = true;
 
     fn next_change_ms(list: &List, _: usize, _: u32, length_ms: u64) -> u64 {
         if list.turned > 0 { 0 } else { list.oldest.map_or(u64::MAX, |oldest_ms| oldest_ms.saturating_add(length_ms)) }
+    }
+
+    fn key_of(&self, codec: &KeyCodec, (key, _): &(K, V)) -> Result<KeyBytes> {
+        Ok(KeyBytes::encode_with(codec, key)?)
     }
 
     fn has_keys(&self, partition: usize) -> bool {
@@ -96,14 +99,16 @@ where
         look_up(&mut state, &entering, |(key, _)| key, &mut slots)?;
         state.load_misses()?;
         let in_panes = begins_anew.then(|| slots.iter().copied().collect());
-        let mut slots = slots.into_iter();
-        for ((_, (value, count)), slot) in leaving.into_iter().zip(slots.by_ref()) {
+        let mut places = slots.iter().enumerate();
+        for ((_, (value, count)), (position, &slot)) in leaving.into_iter().zip(places.by_ref()) {
+            state.prefetch_after(&slots, position);
             let stored = state.get_mut(slot);
             *stored = stored
                 .take()
                 .map(|held| Held { value: (self.inverse)(held.value, value), panes: held.panes.saturating_sub(count) });
         }
-        for ((_, (value, count)), slot) in entering.into_iter().zip(slots) {
+        for ((_, (value, count)), (position, &slot)) in entering.into_iter().zip(places) {
+            state.prefetch_after(&slots, position);
             let stored = state.get_mut(slot);
             *stored = Some(match stored.take().filter(|_| !begins_anew) {
                 Some(held) => Held { value: (self.reduce)(held.value, value), panes: held.panes + count },

@@ -26,7 +26,7 @@ use std::time::Duration;
 use run::Place;
 
 use super::DStream;
-use super::scope::Scope;
+use super::scope::{Home, Scope};
 use super::state::{Part, Stateful, Types, WindowValues};
 use crate::rdd::{Key, Value};
 
@@ -73,14 +73,18 @@ impl<'g, T: Send + 'static> DStream<'g, T> {
         T: Value,
     {
         let place = self.place::<()>(name, "window", Part::at::<T>(&["Chunk", "*"]), length, slide);
-        if self.scope == Scope::Gathered {
-            self.graph.set_home(name, super::Home::FirstTask);
-        } else if self.scope == Scope::Any {
-            self.graph.with_parts(|parts| parts.homeless.push(name.into()));
+        let lives = |home| self.graph.with_parts(|parts| _ = parts.plain_windows.insert(name.into(), home));
+        let shuffled_by = self.lineage.keys.clone().filter(|_| self.scope != Scope::CoPartitioned);
+        match self.scope.combined() {
+            Scope::Gathered => self.graph.set_home(name, Home::FirstTask),
+            Scope::Any => lives(None),
+            Scope::WholeKeys if shuffled_by.is_some() => lives(Some(Home::ByShard)),
+            Scope::CoPartitioned => lives(Some(Home::ByRecordKey)),
+            _ => {}
         }
         let scope = self.scope.clone();
         let spread = self.divisible(false).apply("window", |rdd, _, run| Ok(rdd.spread(run.env.partitions)));
-        let window = run::stream(spread, place, records::AsTheyAre).in_scope(scope);
+        let window = run::stream(spread, place, records::AsTheyAre { shuffled_by }).in_scope(scope);
         if length > slide {
             window.graph.with_parts(|parts| parts.replacements.overlapping.extend(window.upstream.iter().cloned()));
         }

@@ -2,7 +2,8 @@
 
 use std::time::Duration;
 
-use super::inherit::{KeyOf, key_of};
+use millpond_state::KeyBytes;
+
 use super::panes::Panes;
 use super::run::{self, Slide, Times};
 use crate::exec::{Effect, Task};
@@ -140,7 +141,9 @@ struct Groups;
 impl<K: Key + Clone, V: Value> Slide<(K, Vec<V>)> for Groups {
     type Output = (K, Vec<V>);
 
-    const KEY_OF: Option<KeyOf<(K, Vec<V>)>> = Some(key_of);
+    fn key_of(&self, codec: &KeyCodec, (key, _): &(K, Vec<V>)) -> Result<KeyBytes> {
+        Ok(KeyBytes::encode_with(codec, key)?)
+    }
 
     fn admits(due: &mut Due, codec: &KeyCodec, result: &Self::Output, end_ms: u64) -> bool {
         super::run::admits_pair(due, codec, result, end_ms)

@@ -7,11 +7,11 @@ use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
 use std::time::Duration;
 
-use super::inherit::{self, Inherited, KeyOf};
+use super::inherit::{self, Inherited};
 use super::rows::List;
 use crate::exec::run_stages;
 use crate::stream::outside::{Due, DueCalls, json};
-use millpond_state::{Operator, PartitionGuard};
+use millpond_state::{KeyBytes, Operator, PartitionGuard};
 
 use super::panes::{Chunks, Panes, Row, UNGROUPED};
 use crate::exec::{Effect, Task};
@@ -29,10 +29,11 @@ pub(super) trait Slide<T: Value>: Send + Sync + 'static {
     /// Number of groups into which the records are divided. 0: they are not.
     const GROUPS: u32 = 0;
 
-    /// Returns the key of a record, in a window that has keys.
-    const KEY_OF: Option<KeyOf<T>> = None;
     /// Whether panes enter rows of keys, as [`List::entering`](super::rows::List) records.
     const HAS_ROWS_OF_KEYS: bool = false;
+
+    /// Returns the key that decides which task inherits a record. `codec` is that of the window's own keys.
+    fn key_of(&self, codec: &KeyCodec, record: &T) -> Result<KeyBytes>;
 
     /// Prepares the panes of an old task for their merge with those of others. The last slide is at `slid_ms` now.
     fn settle(&self, _: &mut Inherited<T>, _slid_ms: u64, _: &KeyCodec) -> Result<()> {

@@ -11,10 +11,10 @@ use std::collections::BTreeMap;
 use std::collections::HashSet;
 use std::sync::Arc;
 
-use super::inherit::{Inherited, KeyOf, key_of};
+use super::inherit::Inherited;
 use super::panes::UNGROUPED;
 use super::rows::List;
-use millpond_state::{Partition, Slot, hash};
+use millpond_state::{KeyBytes, Partition, Slot, hash};
 use serde::{Deserialize, Serialize};
 
 use super::keys::{Stays, fold_panes, is_orphan, look_up, put_out};
@@ -66,7 +66,6 @@ where
         Ok(1 + (hash::hash_with(codec, key)? >> 40) as u32 % GROUPS)
     }
 
-    const KEY_OF: Option<KeyOf<(K, Option<V>)>> = Some(key_of);
     const HAS_ROWS_OF_KEYS: bool = true;
 
     /// Turns all panes of the last window, because tasks have turned at different times.
@@ -76,7 +75,7 @@ where
             // A pane that has not entered may have been made of several, and must have each key once.
             let mut entering = BTreeMap::<_, (K, Option<V>)>::new();
             for record in records.iter_mut() {
-                let key = key_of(codec, record)?.as_bytes().to_vec();
+                let key = self.key_of(codec, record)?.as_bytes().to_vec();
                 if *time > slid_ms {
                     let (_, value) = entering.entry(key).or_insert_with(|| (record.0.clone(), None));
                     *value = self.fold(value.take(), record.1.take());
@@ -108,6 +107,10 @@ where
             Some(oldest_ms) if oldest_ms > list.turned => next_turn_ms(partition, group, oldest_ms - 1, length_ms),
             Some(oldest_ms) => oldest_ms.saturating_add(length_ms),
         }
+    }
+
+    fn key_of(&self, codec: &KeyCodec, (key, _): &(K, Option<V>)) -> Result<KeyBytes> {
+        Ok(KeyBytes::encode_with(codec, key)?)
     }
 
     fn has_keys(&self, partition: usize) -> bool {
@@ -232,12 +235,14 @@ impl<V: Value, F: Fn(V, V) -> V> WithoutInverse<V, F> {
         look_up(state, &fronts, |(key, _)| key, &mut slots)?;
         look_up(state, &backs, |(key, _)| key, &mut slots)?;
         state.load_misses()?;
-        let mut slots = slots.into_iter();
+        let mut places = slots.iter().enumerate();
         let empty = || Stacks { front: None, back: None };
-        for ((_, front), slot) in fronts.into_iter().zip(slots.by_ref()) {
+        for ((_, front), (position, &slot)) in fronts.into_iter().zip(places.by_ref()) {
+            state.prefetch_after(&slots, position);
             state.get_mut(slot).get_or_insert_with(empty).front = front;
         }
-        for ((_, value), slot) in backs.into_iter().zip(slots) {
+        for ((_, value), (position, &slot)) in backs.into_iter().zip(places) {
+            state.prefetch_after(&slots, position);
             let stacks = state.get_mut(slot).get_or_insert_with(empty);
             stacks.back = self.fold(stacks.back.take(), value);
         }

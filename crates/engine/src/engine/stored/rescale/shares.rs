@@ -42,6 +42,8 @@ pub(super) enum Heirs {
     ByShard,
     /// Each key to the task that reads its partition.
     ByRecordKey,
+    /// Each record to the home of its key. It can be in any partition, and in any task if the old program had no shuffle.
+    Records(Home),
     /// All of an old task to one new task.
     Whole,
     First,
@@ -62,17 +64,19 @@ pub(super) fn heirs_of(stored: &str, parts: &GraphParts) -> Heirs {
         Some(Home::ByShard) => Heirs::ByShard,
         Some(Home::FirstTask) => Heirs::First,
         Some(Home::ByRecordKey) => Heirs::ByRecordKey,
-        None if parts.homeless.iter().any(|name| name == base_of(stored)) => Heirs::Whole,
         None if is_replicated(base_of(stored), parts) => Heirs::Every,
-        None => Heirs::None,
+        None => parts
+            .plain_windows
+            .get(base_of(stored))
+            .map_or(Heirs::None, |home| home.map_or(Heirs::Whole, Heirs::Records)),
     }
 }
 
 impl Heirs {
     pub(super) fn share(self, number: u32, count: u32) -> Share {
         match self {
-            Heirs::ByShard => Share::ByShard(number, count),
-            Heirs::ByRecordKey => Share::ByRecordKey(number, count),
+            Heirs::ByShard | Heirs::Records(Home::ByShard) => Share::ByShard(number, count),
+            Heirs::ByRecordKey | Heirs::Records(Home::ByRecordKey) => Share::ByRecordKey(number, count),
             _ => Share::All,
         }
     }
@@ -87,6 +91,7 @@ impl Heirs {
             Heirs::ByRecordKey => {
                 BTreeSet::from_iter((0..before).map(|step| (number + step * count) % before)).into_iter().collect()
             }
+            Heirs::Records(_) => (0..before).collect(),
             Heirs::Whole => (number..before).step_by(count as usize).collect(),
             Heirs::First if number == 0 => vec![0],
             Heirs::Every => vec![0],
