@@ -5,6 +5,7 @@ import math
 from dataclasses import dataclass
 from datetime import timedelta
 from decimal import Decimal
+from typing import Literal
 from uuid import uuid4
 
 import millpond as mp
@@ -132,7 +133,20 @@ class MeasureStruct(msgspec.Struct):
     v: float
 
 
-@pytest.mark.parametrize("cls", [Measure, MeasureModel, MeasureStruct])
+@dataclass
+class MeasureOrWord:
+    v: float | Literal["unknown"]
+
+
+class MeasureOrWordModel(pydantic.BaseModel):
+    v: float | Literal["unknown"]
+
+
+class MeasureOrWordStruct(msgspec.Struct):
+    v: float | Literal["unknown"]
+
+
+@pytest.mark.parametrize("cls", [Measure, MeasureModel, MeasureStruct, MeasureOrWord, MeasureOrWordModel, MeasureOrWordStruct])
 def test_rounded_integer(cls, rig, tmp_path):
     run = rig.reads(lambda _: mp.FileSource(tmp_path / "in", format="csv", existing_files=True), cls)
     put(tmp_path / "in", "a", f"v\n{2**53 + 1}\n")
