@@ -3,6 +3,7 @@
 mod parquet;
 mod sinks;
 mod sources;
+mod store;
 mod values;
 
 use std::sync::OnceLock;

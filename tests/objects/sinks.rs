@@ -13,6 +13,18 @@ use tempfile::TempDir;
 
 use crate::{azure, gcs, hdfs, s3, with_settings};
 
+pub(crate) fn lines_of(files: &ObjectFiles) -> Vec<Vec<u8>> {
+    let found = files.list(&mut |path| path.starts_with("_millpond")).unwrap();
+    let mut lines = Vec::new();
+    for file in found {
+        let mut text = String::new();
+        let mut reader = files.open(&file.path, 0..file.size).unwrap().unwrap();
+        std::io::Read::read_to_string(&mut reader, &mut text).unwrap();
+        lines.extend(text.lines().map(|line| line.as_bytes().to_vec()));
+    }
+    lines
+}
+
 struct Objects {
     files: ObjectFiles,
     place: TempDir,
@@ -27,15 +39,7 @@ impl SinkHarness for Objects {
     }
 
     fn visible(&mut self) -> Vec<Vec<u8>> {
-        let found = self.files.list(&mut |path| path.starts_with("_millpond")).unwrap();
-        let mut lines = Vec::new();
-        for file in found {
-            let mut text = String::new();
-            let mut reader = self.files.open(&file.path, 0..file.size).unwrap().unwrap();
-            std::io::Read::read_to_string(&mut reader, &mut text).unwrap();
-            lines.extend(text.lines().map(|line| line.as_bytes().to_vec()));
-        }
-        lines
+        lines_of(&self.files)
     }
 
     fn directory(&self) -> std::path::PathBuf {
