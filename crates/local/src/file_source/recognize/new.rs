@@ -15,10 +15,15 @@ const ROTATION_NS: u64 = 10_000_000_000;
 
 impl Recognition<'_> {
     /// Gives the other files entries of their own, unless they may still turn out to be known.
-    pub(super) fn admit(&mut self, candidates: Vec<Candidate>, displaced: &Displaced) {
+    pub(super) fn admit(&mut self, mut candidates: Vec<Candidate>, displaced: &Displaced) {
         let unread = self.missing_by(|entry| self.identity(&entry.file).filter(|_| !entry.is_begun()));
         let (mut paths, mut truncated, mut others) = (HashSet::new(), Vec::new(), Vec::new());
         let known = self.entries.len();
+        // A compressed copy waits for its original only if that has an entry by then.
+        let all: HashSet<PathBuf> = candidates.iter().map(|candidate| candidate.file.path.clone()).collect();
+        candidates.sort_by_cached_key(|Candidate { file, .. }| {
+            rotation::is_compressed(&file.path) && all.contains(&file.path.with_extension(""))
+        });
         for candidate in candidates {
             let file = &candidate.file;
             if self.is_link(&candidate) {

@@ -62,6 +62,30 @@ fn a_log_that_is_compressed_in_place_is_not_read_again() {
 }
 
 #[test]
+fn an_unread_generation_that_is_seen_beside_its_compressed_copy_is_read_once() {
+    for (pattern, rotation) in [("*.log", "cp -p"), ("*", "cp -p"), ("*", "mv")] {
+        let mut site = Site::glob(pattern);
+        let rotate = format!("{rotation} app.log app.log.1; : > app.log; gzip --keep app.log.1");
+        let mut read = Vec::new();
+        for step in [
+            "echo one > app.log",
+            &format!("{rotate}; rm app.log.1"),
+            &format!(
+                "echo two >> app.log; touch -d @{} app.log; mv app.log.1.gz app.log.2.gz; {rotate}",
+                site::ZERO_MS / 1000 + 3
+            ),
+            "rm app.log.1",
+        ] {
+            site.sh(step);
+            read.push(site.tick());
+        }
+        read.push(site.settle());
+        read.retain(|lines| !lines.is_empty());
+        assert_eq!(read, ["one", "two"], "{pattern}, {rotation}");
+    }
+}
+
+#[test]
 fn a_damaged_compressed_file_is_one_malformed_record() {
     let folder = Folder::new();
     let file = compressed(&many_lines().join("\n"));
