@@ -93,6 +93,8 @@ impl Shipper {
         let shared = Arc::<Shared>::default();
         // Its requests end with the thread, but not those of a source.
         let files = files.separate();
+        // What an earlier process has left has waited long enough. The thread may begin after the first commit of this one.
+        let is_due = !outbox.waiting().is_ok_and(|waiting| waiting.is_empty());
         let mut work = Work {
             outbox,
             files: files.clone(),
@@ -102,7 +104,8 @@ impl Shipper {
             since: None,
             failures: 0,
         };
-        let thread = std::thread::Builder::new().name("millpond-objects".into()).spawn(move || work.run(&received));
+        let thread =
+            std::thread::Builder::new().name("millpond-objects".into()).spawn(move || work.run(&received, is_due));
         let cannot =
             |error| Error::new(ErrorKind::Retry, "cannot start the thread that writes objects").with_source(error);
         Ok(Shipper { orders: Some(orders), thread: Some(thread.map_err(cannot)?), files, format, shared })
@@ -170,9 +173,7 @@ impl Drop for Shipper {
 }
 
 impl Work {
-    fn run(&mut self, orders: &Receiver<Sender<Result<()>>>) {
-        // What an earlier process has left has waited long enough.
-        let mut is_due = true;
+    fn run(&mut self, orders: &Receiver<Sender<Result<()>>>, mut is_due: bool) {
         loop {
             let outcome = self.ship(is_due);
             self.report(&outcome);
