@@ -25,7 +25,7 @@ def folder(tmp_path):
 
 def stops(folder, words, record_type=Sale, **options):
     with pytest.raises(mp.Error, match=words):
-        folder.copy(record_type, **options)
+        folder.copy(record_type, **{"at_least": ALL} | options)
 
 
 CORRECTIONS = {
@@ -174,7 +174,7 @@ def test_for_each_batch_gets_the_corrected_file_with_the_edition_or_after_replan
         app.source("in", folder.source(), Sale).for_each_batch(lambda batch, _: seen.extend(batch))
 
     with pytest.raises(mp.Error, match="a.csv, line 3"):
-        folder.put(BROKEN).run(build)
+        folder.put(BROKEN).run(build, lambda: False)
     folder.put(MENDED)
     if edition is None:
         with pytest.raises(mp.Error, match="replan"):
