@@ -242,11 +242,11 @@ impl Chooser {
                 if let ("first_value" | "last_value", Some(filter)) = (call.func.name(), &mut call.params.filter) {
                     **filter = take(filter).is_true();
                 }
-                aggregate(call.func.name(), &mut call.params.args, call.params.filter.as_deref(), scope)?
+                aggregate(call.func.name(), &mut call.params.args, call.params.filter.as_deref(), scope, self.dialect)?
             }
             Expr::WindowFunction(call) => {
                 frames::check(call, scope)?;
-                aggregate(call.fun.name(), &mut call.params.args, call.params.filter.as_deref(), scope)?
+                aggregate(call.fun.name(), &mut call.params.args, call.params.filter.as_deref(), scope, self.dialect)?
             }
             _ => {}
         }

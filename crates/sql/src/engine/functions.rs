@@ -10,7 +10,7 @@ use datafusion::logical_expr::{Cast, Expr, ExprSchemable, ScalarUDF, TryCast, ca
 
 use super::calls::{Call, convert};
 use super::scope::{Scope, text_of};
-use super::{decimal, guards, numbers, times, types};
+use super::{Dialect, decimal, guards, numbers, times, types};
 
 /// Returns what replaces a call.
 pub(super) fn function(call: &ScalarFunction, scope: &Scope<'_>, counts_nanoseconds: bool) -> Result<Option<Expr>> {
@@ -125,8 +125,20 @@ fn field_arguments(whole: Expr, name: &Expr, scope: &Scope<'_>) -> Result<Vec<Ex
     Ok(vec![if whole.nullable(&scope.schema)? { Call::Masked.on([whole]) } else { whole }, name.clone()])
 }
 
-pub(super) fn aggregate(name: &str, arguments: &mut [Expr], filter: Option<&Expr>, scope: &Scope<'_>) -> Result<()> {
+pub(super) fn aggregate(
+    name: &str,
+    arguments: &mut [Expr],
+    filter: Option<&Expr>,
+    scope: &Scope<'_>,
+    dialect: Dialect,
+) -> Result<()> {
     match (name, &mut *arguments) {
+        // These are quotients too.
+        ("avg" | "median", [value])
+            if dialect == Dialect::Integers && matches!(scope.type_of(value), Decimal128(_, ..=decimal::PLACES)) =>
+        {
+            *value = cast(std::mem::take(value), types::DECIMAL)
+        }
         ("lag" | "lead", [value, _, default]) if scope.type_of(value).is_decimal() => {
             *default = guards::simplified(convert(std::mem::take(default), scope.type_of(value)), &scope.schema)?
         }
@@ -167,6 +179,7 @@ pub(super) fn exact_cast(mut expression: Expr, scope: &Scope<'_>) -> Transformed
         (Decimal256(..), to) => to.is_string() || to.is_floating(),
         _ if matches!(expression, Expr::TryCast(_)) => false,
         (from, to) if from.is_floating() => *to == types::DECIMAL,
+        (from, to) if from.is_nested() => makes_floats_exact(&from, to),
         (Decimal128(_, places), Decimal128(_, kept)) => *kept < places,
         (Decimal128(_, 1..), to) => to.is_integer(),
         _ => false,
@@ -175,5 +188,16 @@ pub(super) fn exact_cast(mut expression: Expr, scope: &Scope<'_>) -> Transformed
         Transformed::yes(convert((**expr).clone(), field.data_type().clone()))
     } else {
         Transformed::no(expression)
+    }
+}
+
+/// Returns whether a cast turns a float into a decimal, in any part of a value.
+fn makes_floats_exact(from: &DataType, to: &DataType) -> bool {
+    match (from, to) {
+        (DataType::List(from), DataType::List(to)) => makes_floats_exact(from.data_type(), to.data_type()),
+        (DataType::Struct(from), DataType::Struct(to)) => to.iter().any(|to| {
+            from.find(to.name()).is_some_and(|(_, from)| makes_floats_exact(from.data_type(), to.data_type()))
+        }),
+        _ => from.is_floating() && to.is_decimal(),
     }
 }

@@ -4,6 +4,7 @@
 //! `overflow`, `frames`), and `optimizer` adds `correlated`, `sets` and `guards`. `dialect` says which of that applies to a batch. `table` and
 //! `batch_time` pass the input of one run to a plan that was made before.
 
+mod as_written;
 mod average;
 mod batch_time;
 mod calls;
@@ -118,6 +119,7 @@ pub(crate) fn session(config: SessionConfig, environment: Arc<RuntimeEnv>) -> Se
             .scalar_functions()
             .get_or_insert_default()
             .extend([calls::Call::AsText, calls::Call::Untyped, calls::Call::Apart].map(|call| Arc::new(call.into())));
+        state.scalar_functions().get_or_insert_default().extend(as_written::functions());
         state.aggregate_functions().get_or_insert_default().push(Arc::new(percentile::Percentile::default().into()));
         let mut analyzer = Analyzer::new().rules;
         // The last rule is DataFusion's own coercion.

@@ -10,10 +10,11 @@ use datafusion::common::{Column, DFSchema, TableReference};
 use datafusion::error::Result;
 use datafusion::functions::core::expr_fn::get_field;
 use datafusion::functions::{regex, string, unicode};
+use datafusion::logical_expr::Operator::{Minus, Multiply, Plus};
 use datafusion::logical_expr::planner::{
     ExprPlanner, PlannerResult, RawAggregateExpr, RawBinaryExpr, RawFieldAccessExpr, TypePlanner,
 };
-use datafusion::logical_expr::{Expr, ExprSchemable, GetFieldAccess, Operator, ScalarUDFImpl};
+use datafusion::logical_expr::{Expr, ExprSchemable, GetFieldAccess, ScalarUDFImpl};
 use datafusion::sql::sqlparser::ast::{self, BinaryOperator, TimezoneInfo};
 
 use super::calls::{Call, convert};
@@ -177,10 +178,26 @@ impl ExprPlanner for Planner {
         let repeats = |step: &DataType, count: &DataType| {
             *step == DataType::Interval(IntervalUnit::MonthDayNano) && count.is_integer()
         };
-        Ok(PlannerResult::Planned(match (raw.op == BinaryOperator::Multiply).then(types) {
-            Some([step, count]) if repeats(&step, &count) => Call::Repeated.on([raw.left, raw.right]),
-            Some([count, step]) if repeats(&step, &count) => Call::Repeated.on([raw.right, raw.left]),
-            Some(types) if are_exact(&types) => Call::Decimal(Operator::Multiply).on([raw.left, raw.right]),
+        let operator = match raw.op {
+            BinaryOperator::Multiply => Multiply,
+            BinaryOperator::Plus => Plus,
+            BinaryOperator::Minus => Minus,
+            _ => return Ok(PlannerResult::Original(raw)),
+        };
+        let moves = |time: &DataType, step: &DataType| {
+            matches!(
+                (time, step),
+                (DataType::Time32(_) | DataType::Time64(_), DataType::Interval(_) | DataType::Duration(_))
+            )
+        };
+        Ok(PlannerResult::Planned(match (operator, types()) {
+            (Multiply, [step, count]) if repeats(&step, &count) => Call::Repeated.on([raw.left, raw.right]),
+            (Multiply, [count, step]) if repeats(&step, &count) => Call::Repeated.on([raw.right, raw.left]),
+            (Multiply, types) if are_exact(&types) => Call::Decimal(Multiply).on([raw.left, raw.right]),
+            (Plus | Minus, [time, step]) if moves(&time, &step) => {
+                times::around_the_clock(raw.left, operator, raw.right)
+            }
+            (Plus, [step, time]) if moves(&time, &step) => times::around_the_clock(raw.right, Plus, raw.left),
             _ => return Ok(PlannerResult::Original(raw)),
         }))
     }

@@ -107,6 +107,16 @@ pub(super) fn by_clocks(left: &Expr, operator: Operator, right: &Expr, scope: &S
     }
 }
 
+/// Moves a time of day, also past midnight. DataFusion would return an interval, such as 25 hours.
+pub(super) fn around_the_clock(time: Expr, operator: Operator, step: Expr) -> Expr {
+    let name = format!("{} {operator} {}", time.schema_name(), step.schema_name());
+    let count = |value, of| convert(convert(value, of), DataType::Int64);
+    let (of_day, day) = (DataType::Time64(Nanosecond), || lit(1000 * DAY_US));
+    let moved =
+        binary_expr(count(time, of_day.clone()) + day(), operator, count(step, DURATION) % lit(DAY_US) * lit(1000));
+    Call::Named(name).on([convert(moved % day(), of_day)])
+}
+
 /// Refuses a pattern with only a part of a time of day, of which DataFusion would read nothing.
 pub(super) fn check_pattern(pattern: &str) -> Result<()> {
     let has = |letters: &str| {

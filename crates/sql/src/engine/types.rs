@@ -75,6 +75,7 @@ pub(crate) fn convert_as(column: &ArrayRef, to: &Field, meant: &Field) -> Result
         (Utf8, wanted, _) if *wanted == DECIMAL => decimal::parse(column),
         // Arrow scales in floats, which changes the last digit.
         (Float32 | Float64, wanted, _) if *wanted == DECIMAL => by_way_of(&Utf8),
+        (Float32 | Float64, wanted, _) if wanted.is_decimal() => cast(&decimal::digits(&cast(column, &Utf8)?), wanted),
         (Decimal256(..), wanted, _) if wanted.is_string() || wanted.is_floating() => {
             cast(&decimal::print(column)?, wanted)
         }

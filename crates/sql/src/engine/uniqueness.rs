@@ -59,13 +59,17 @@ impl VisitorMut for Enclosed {
 
 impl RelationPlanner for Enclosed {
     fn plan_relation(&self, table: TableFactor, context: &mut dyn RelationPlannerContext) -> Result<RelationPlanning> {
-        match table {
+        let (table, alias) = match table {
             TableFactor::NestedJoin { table_with_joins, alias } if table_with_joins.joins.is_empty() => {
-                let plan =
-                    context.plan(table_with_joins.relation)?.transform_up(|node| forget(node).map(Transformed::yes))?;
-                Ok(RelationPlanning::Planned(Box::new(PlannedRelation::new(plan.data, alias))))
+                (table_with_joins.relation, alias)
             }
-            other => Ok(RelationPlanning::Original(Box::new(other))),
-        }
+            // DataFusion has made the outer columns visible by now.
+            TableFactor::Derived { lateral: true, subquery, alias, sample } => {
+                (TableFactor::Derived { lateral: false, subquery, alias, sample }, None)
+            }
+            other => return Ok(RelationPlanning::Original(Box::new(other))),
+        };
+        let plan = context.plan(table)?.transform_up(|node| forget(node).map(Transformed::yes))?;
+        Ok(RelationPlanning::Planned(Box::new(PlannedRelation::new(plan.data, alias))))
     }
 }

@@ -157,3 +157,53 @@ fn functions_keep_the_digits_of_decimals() {
         max(to_timestamp(tip * 1774996201123 / 1000.0)) => 2026-03-31T22:30:01.123",
     );
 }
+
+#[test]
+fn the_optimizer_keeps_the_nulls_of_powers_logarithms_and_lists() {
+    check(
+        "count(power(cast(tip as double), 0)) => 1
+        count(pow(tip, 0)) => 1
+        count(log(tip + 1.5, 1)) => 1
+        count(log(tip + 1.5, tip + 1.5)) => 1
+        where not array_has([1100, null], cents::bigint) => 1200 1300
+        where not array_contains([tip, 0], refund::bigint) => 1200 1300
+        where not array_has([2, 3], tip) => 1100
+        count(power(null, 2)) => 0",
+    );
+}
+
+#[test]
+fn a_time_of_day_moves_past_midnight() {
+    check(
+        "max(time '23:00' + interval '3 hours') => 02:00:00
+        max(interval '49 hours' + time '23:30') => 00:30:00
+        max(time '01:00' - interval '2 hours' * tip) => 23:00:00
+        where cast(sold as time) + interval '24 hours' = cast(sold as time) => 1100 1200 1300",
+    );
+}
+
+#[test]
+fn in_the_edition_averages_of_narrow_decimals_keep_their_places() {
+    check_in_edition(
+        "select cast(median(cast(cents / 10000.0 as decimal(12, 2))) as double) from batch where cents < 1300 => 0.115
+        cast(round(avg(cast(refund as decimal(12, 2))) * 3000000) as bigint) => 4100000000",
+    );
+}
+
+#[test]
+fn the_keys_of_a_lateral_subquery_are_not_unique_after_it() {
+    check(
+        "select count(*) from batch, lateral (select count(*) * 0 n, shop from batch b group by shop) g group by g.n => 6",
+    );
+}
+
+#[test]
+fn a_constant_in_a_tuple_a_list_or_a_struct_equals_its_decimal() {
+    check(
+        "where (shop, price) = ('a', 9.5) => 1100
+        where (shop, price) in (('a', 9.5), ('b', 2.5)) => 1100 1300
+        where (price, shop) > (9.5, 'a') => 1200
+        where [price] = [9.5] => 1100
+        where {p: [price]} = {p: [9.5]} => 1100",
+    );
+}
