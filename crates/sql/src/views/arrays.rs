@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use datafusion::arrow::array::{
-    Array, ArrayRef, AsArray, BinaryArray, Float64Array, ListArray, MapArray, PrimitiveArray, RecordBatch,
+    Array, ArrayRef, AsArray, BinaryArray, Float64Array, ListArray, MapArray, PrimitiveBuilder, RecordBatch,
     RecordBatchOptions, StructArray, new_null_array,
 };
 use datafusion::arrow::buffer::{NullBuffer, OffsetBuffer};
@@ -14,8 +14,11 @@ use datafusion::arrow::datatypes::{
 use datafusion::common::{exec_datafusion_err, plan_err};
 use datafusion::error::Result;
 
-use super::row::{self, END, NESTED, NULL, Row};
+use super::row::{self, NULL, Row};
 use crate::engine::types;
+
+/// What a new row reserves for each cell, besides its text.
+const CELL_BYTES: usize = 6;
 
 pub(super) fn cast(array: &ArrayRef, to: &DataType) -> Result<ArrayRef> {
     if array.data_type() == to {
@@ -50,8 +53,12 @@ fn carrier(of: &DataType) -> Result<DataType> {
 }
 
 pub(super) fn to_rows<'a>(columns: impl IntoIterator<Item = &'a ArrayRef>, count: usize) -> Result<Vec<Row>> {
-    let mut rows = vec![Row::default(); count];
-    columns.into_iter().try_for_each(|column| append(column, &mut rows))?;
+    let columns = columns.into_iter().map(|column| cast(column, &carrier(column.data_type())?));
+    let columns = columns.collect::<Result<Vec<_>>>()?;
+    let texts = Vec::from_iter(columns.iter().filter_map(|column| column.as_binary_opt::<i32>()));
+    let room = |at| CELL_BYTES * columns.len() + texts.iter().map(|text| text.value(at).len()).sum::<usize>();
+    let mut rows = Vec::from_iter((0..count).map(|at| Row::with_capacity(room(at))));
+    columns.iter().try_for_each(|column| append(column, &mut rows))?;
     Ok(rows)
 }
 
@@ -64,22 +71,18 @@ fn append(column: &ArrayRef, rows: &mut [Row]) -> Result<()> {
             }
         }
     }
-    let column = cast(column, &carrier(column.data_type())?)?;
     let nested = |rows: &mut [Row], parts: Vec<Row>, offsets: &[i32]| {
         let ranges = (0..)
             .zip(offsets.windows(2))
             .map(|(at, ends)| column.is_valid(at).then(|| ends[0] as usize..ends[1] as usize));
-        each(rows, ranges, |row, range| {
-            row.0.push(NESTED);
-            parts[range].iter().for_each(|part| row.0.extend_from_slice(part));
-            row.0.push(END);
-        });
+        each(rows, ranges, |row, range| row.push_nested(&parts[range]));
     };
     match column.data_type() {
         DataType::Int32 => each(rows, column.as_primitive::<Int32Type>(), |row, value| row.push_integer(value.into())),
         DataType::Int64 => each(rows, column.as_primitive::<Int64Type>(), Row::push_integer),
-        DataType::UInt64 => each(rows, column.as_primitive::<UInt64Type>(), |row, value| {
-            row.push_number(&i128::from(value).to_be_bytes())
+        DataType::UInt64 => each(rows, column.as_primitive::<UInt64Type>(), |row, value| match value.try_into() {
+            Ok(small) => row.push_integer(small),
+            Err(_) => row.push_number(&i128::from(value).to_be_bytes()),
         }),
         DataType::Decimal128(..) => {
             each(rows, column.as_primitive::<Decimal128Type>(), |row, value| row.push_number(&value.to_be_bytes()))
@@ -122,12 +125,15 @@ fn to_column(of: &DataType, cells: &[&[u8]]) -> Result<ArrayRef> {
         cells: &[&[u8]],
         narrow: impl Fn(i256) -> Option<T::Native>,
     ) -> Result<ArrayRef> {
-        let values =
-            cells.iter().map(|cell| if **cell == [NULL] { Some(None) } else { narrow(row::number(cell)).map(Some) });
         let overflow = || exec_datafusion_err!("a sum overflows {of}. Cast its argument to a wider type");
-        Ok(Arc::new(
-            PrimitiveArray::<T>::from_iter(values.collect::<Option<Vec<_>>>().ok_or_else(overflow)?).with_data_type(of),
-        ))
+        let mut values = PrimitiveBuilder::<T>::with_capacity(cells.len());
+        for cell in cells {
+            match cell {
+                [NULL] => values.append_null(),
+                _ => values.append_value(narrow(row::number(cell)).ok_or_else(overflow)?),
+            }
+        }
+        Ok(Arc::new(values.finish().with_data_type(of)))
     }
     fn narrow<N: TryFrom<i128>>(number: i256) -> Option<N> {
         number.to_i128()?.try_into().ok()

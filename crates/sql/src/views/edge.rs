@@ -166,7 +166,9 @@ pub(super) struct Split {
 impl Split {
     pub(super) fn apply(&self, chunk: Chunk) -> Result<Vec<Keyed>> {
         let mut rows = chunk.to_rows(&self.row)?;
-        rows.iter_mut().for_each(|row| row.0.insert_from_slice(0, self.side.as_slice()));
+        if let Some(side) = self.side {
+            rows.iter_mut().for_each(|row| row.0.insert(0, side));
+        }
         Ok(chunk.to_rows(&self.key)?.into_iter().zip(rows.into_iter().zip(chunk.weights)).collect())
     }
 }

@@ -1,9 +1,11 @@
 //! The stored form of rows. Bytes compare as their values do, and equal values have equal bytes. docs/formats.md has the layout.
 
+use std::borrow::Cow;
 use std::fmt;
 use std::ops::Deref;
 
 use datafusion::arrow::datatypes::i256;
+use memchr::{memchr, memchr2};
 use serde::de::Visitor;
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 use smallvec::SmallVec;
@@ -11,28 +13,34 @@ use smallvec::SmallVec;
 /// The version of this layout, and of everything else that views store.
 pub(super) const VERSION: u32 = 1;
 
-pub(super) const END: u8 = 0;
+const END: u8 = 0;
 pub(super) const NULL: u8 = 1;
 /// A number that is not negative adds the count of its bytes to this, and a negative one subtracts one more.
 const ZERO: u8 = 0x40;
 const BYTES: u8 = 0x70;
 /// Begins the cells of a list, a map or a struct.
-pub(super) const NESTED: u8 = 0x71;
+const NESTED: u8 = 0x71;
+/// Stands for null among these cells in a [`sortable`] one.
+const NESTED_NULL: u8 = 0x72;
 /// Precedes the successor of the bytes 0 and 1.
 const ESCAPE: u8 = 1;
 
 /// Cells, one after the other.
-#[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
+#[derive(Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct Row(pub(super) SmallVec<[u8; 24]>);
 
 /// A row, and how many copies of it come or leave.
 pub(super) type Change = (Row, i64);
 
 impl Row {
+    pub(super) fn with_capacity(bytes: usize) -> Row {
+        Row(SmallVec::with_capacity(bytes))
+    }
+
     pub(super) fn of(parts: &[&[u8]]) -> Row {
-        let mut bytes = SmallVec::with_capacity(parts.iter().map(|part| part.len()).sum());
-        parts.iter().for_each(|part| bytes.extend_from_slice(part));
-        Row(bytes)
+        let mut row = Row::with_capacity(parts.iter().map(|part| part.len()).sum());
+        parts.iter().for_each(|part| row.0.extend_from_slice(part));
+        row
     }
 
     /// Appends a number in two's complement, with the highest byte first.
@@ -44,7 +52,9 @@ impl Row {
     }
 
     pub(super) fn push_integer(&mut self, number: i64) {
-        self.push_number(&number.to_be_bytes());
+        let length = 8 - (number ^ (number >> 63)).leading_zeros() as u8 / 8;
+        self.0.push(if number < 0 { ZERO - 1 - length } else { ZERO + length });
+        self.0.extend((0..length).rev().map(|at| (number >> (8 * at)) as u8));
     }
 
     /// Both zeros are one value, and so are all NaNs.
@@ -52,10 +62,16 @@ impl Row {
         self.push_integer(ordered(if number.is_nan() { 0x7FF8 << 48 } else { (number + 0.0).to_bits() as i64 }));
     }
 
+    pub(super) fn push_nested(&mut self, parts: &[Row]) {
+        self.0.push(NESTED);
+        parts.iter().for_each(|part| self.0.extend_from_slice(part));
+        self.0.push(END);
+    }
+
     pub(super) fn push_bytes(&mut self, mut bytes: &[u8]) {
         self.0.reserve(bytes.len() + 2);
         self.0.push(BYTES);
-        while let Some(at) = bytes.iter().position(|byte| *byte <= ESCAPE) {
+        while let Some(at) = memchr2(END, ESCAPE, bytes) {
             self.0.extend_from_slice(&bytes[..at]);
             self.0.extend([ESCAPE, bytes[at] + 1]);
             bytes = &bytes[at + 1..];
@@ -73,20 +89,32 @@ fn ordered(bits: i64) -> i64 {
 /// Splits a row, or what follows [`NESTED`], into its cells.
 pub(super) fn cells(mut bytes: &[u8]) -> impl Iterator<Item = &[u8]> {
     std::iter::from_fn(move || bytes.split_off(..first_length(bytes)?))
+        .map(|cell| if cell == [NESTED_NULL] { &[NULL] } else { cell })
+}
+
+/// Returns a cell of the same value and length, whose inner nulls sort above all values.
+pub(super) fn sortable(cell: &[u8]) -> Cow<'_, [u8]> {
+    let Some((&NESTED, parts)) = cell.split_first() else { return cell.into() };
+    let parts = cells(parts).flat_map(|part| if part == [NULL] { vec![NESTED_NULL] } else { sortable(part).into() });
+    [NESTED].into_iter().chain(parts).chain([END]).collect()
 }
 
 fn first_length(bytes: &[u8]) -> Option<usize> {
     Some(match *bytes.first()? {
         END => return None,
-        NULL => 1,
-        BYTES => bytes.iter().position(|byte| *byte == END)? + 1,
+        NULL | NESTED_NULL => 1,
+        BYTES => memchr(END, bytes)? + 1,
         NESTED => cells(&bytes[1..]).map(<[u8]>::len).sum::<usize>() + 2,
         tag if tag < ZERO => usize::from(ZERO - tag),
         tag => usize::from(tag - ZERO) + 1,
     })
 }
 
+#[inline]
 pub(super) fn number(cell: &[u8]) -> i256 {
+    if cell.len() <= size_of::<i64>() {
+        return cell[1..].iter().fold(-i64::from(cell[0] < ZERO), |high, byte| high << 8 | i64::from(*byte)).into();
+    }
     let mut bytes = [if cell[0] < ZERO { 0xFF } else { 0 }; 32];
     bytes[33 - cell.len()..].copy_from_slice(&cell[1..]);
     i256::from_be_bytes(bytes)
@@ -99,7 +127,7 @@ pub(super) fn float(cell: &[u8]) -> f64 {
 /// Appends the content of a text or of bytes to `out`.
 pub(super) fn read_bytes(cell: &[u8], out: &mut Vec<u8>) {
     let mut bytes = &cell[1..cell.len() - 1];
-    while let Some(at) = bytes.iter().position(|byte| *byte == ESCAPE) {
+    while let Some(at) = memchr(ESCAPE, bytes) {
         out.extend_from_slice(&bytes[..at]);
         out.push(bytes[at + 1] - 1);
         bytes = &bytes[at + 2..];
@@ -114,6 +142,13 @@ pub(super) fn net(mut changes: Vec<Change>) -> Vec<Change> {
     changes.retain(|(_, weight)| *weight != 0);
     changes.sort_by_key(|(_, weight)| *weight > 0);
     changes
+}
+
+/// `SmallVec` would clone byte by byte.
+impl Clone for Row {
+    fn clone(&self) -> Row {
+        Row(SmallVec::from_slice(self))
+    }
 }
 
 impl Deref for Row {
@@ -146,6 +181,6 @@ impl Visitor<'_> for OfBytes {
     }
 
     fn visit_bytes<E>(self, bytes: &[u8]) -> Result<Row, E> {
-        Ok(Row::of(&[bytes]))
+        Ok(Row(SmallVec::from_slice(bytes)))
     }
 }

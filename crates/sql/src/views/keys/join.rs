@@ -97,11 +97,25 @@ impl Join {
                     .starting_with(&other)
                     .try_for_each(|(partner, joined)| meet(&partner, joined.copies, [had, has]))?;
             }
-            self.kind != Kind::Inner && has_rows(store, &other)
+            has_rows(store, &other)
         };
         out.extend(self.alone(&entry, has_partner, weight));
         Ok(())
     }
+}
+
+/// Applies changes of one side of an inner join, which all have the same partners.
+fn pair_up(changes: &mut [Change], store: &mut impl Store<Joined>, out: &mut Vec<Change>) -> Result<()> {
+    for (partner, Joined { copies, .. }) in store.starting_with(&[1 - changes[0].0[0]]) {
+        for (entry, weight) in &*changes {
+            out.push((pair(entry, &partner[1..]), weight.checked_mul(copies).ok_or_else(too_many_rows)?));
+        }
+    }
+    for (entry, weight) in changes {
+        let copies = counted(store.read(entry).unwrap_or_default().copies, *weight)?;
+        store.write(std::mem::take(entry), (copies > 0).then_some(Joined { copies, partners: 0 }));
+    }
+    Ok(())
 }
 
 impl Operator for Join {
@@ -109,8 +123,12 @@ impl Operator for Join {
 
     fn apply(&self, key: &Row, changes: Vec<Change>, store: &mut impl Store<Joined>) -> Result<Vec<Change>> {
         let never_matches = row::cells(key).zip(&self.nulls_match).any(|(cell, matches)| cell == [NULL] && !matches);
-        let mut out = Vec::new();
-        for change in row::net(changes) {
+        let (mut changes, mut out) = (row::net(changes), Vec::new());
+        if self.kind == Kind::Inner && !never_matches {
+            let mut runs = changes.chunk_by_mut(|one, next| (one.0[0], one.1 > 0) == (next.0[0], next.1 > 0));
+            return runs.try_for_each(|run| pair_up(run, store, &mut out)).map(|()| out);
+        }
+        for change in changes {
             if never_matches {
                 out.extend(self.alone(&change.0, false, change.1));
             } else {
@@ -118,6 +136,6 @@ impl Operator for Join {
             }
         }
         // A row can lose its last partner, and gain another.
-        Ok(if self.kind == Kind::Inner { out } else { row::net(out) })
+        Ok(row::net(out))
     }
 }

@@ -28,7 +28,7 @@ pub(in crate::views) struct Call {
 }
 
 impl Call {
-    fn is_extreme(&self) -> bool {
+    pub(in crate::views) fn is_extreme(&self) -> bool {
         matches!(self.function, Function::Least | Function::Greatest)
     }
 }
@@ -124,6 +124,7 @@ impl Groups {
                 continue;
             }
             let mut weight = *weight;
+            let cell = &*if call.is_extreme() { row::sortable(cell) } else { cell.into() };
             if self.counts(call) {
                 let entry = Row::of(&[&number.to_be_bytes(), cell]);
                 let before = store.read(&entry).map_or(0, |value| value.rows);

@@ -68,6 +68,11 @@ impl<'g> Lowering<'_, 'g> {
         let (Window { time, bounds: [start, end], size_ms, slide_ms }, is_spread) = (*window, key.is_none());
         let (key, row) = (key.unwrap_or_default(), [&[time], row].concat());
         let flow = self.lower(input, &key.iter().chain(&row).copied().collect())?;
+        if flow.facts.bounds.iter().any(|(bound, distance_ms)| *bound == time && *distance_ms != 1) {
+            return unsupported(
+                "a window over a bound of another. The time of its rows is window_end - interval '1 millisecond'",
+            );
+        }
         let endless = flow.facts.endless.clone();
         let mut stage = self.stage("window", &(size_ms, slide_ms, is_spread, settings), vec![(flow, key, &row)])?;
         let bounds = [(end, 0)].into_iter().chain(slide_ms.and(Some((start, size_ms)))).collect();

@@ -203,6 +203,7 @@ impl Translator<'_> {
                 is_float: of.is_floating() && !is_count,
                 more_places,
             };
+            let argument = if call.is_extreme() { self.sortable(argument, node)? } else { argument };
             let id = self.columns.add(result, &call, &[argument]);
             step.calls.push((id, call, argument));
             ids.push(id);
@@ -211,11 +212,20 @@ impl Translator<'_> {
         Ok(ids)
     }
 
+    /// Gives a list or a struct a meaning of its own where it is compared, because it is stored in another form there.
+    fn sortable(&mut self, value: Id, node: &mut Node) -> Result<Id> {
+        match self.columns.field(value).data_type().is_nested() {
+            true => node.compute(when(lit(true), column(value)).end()?, &mut self.columns),
+            false => Ok(value),
+        }
+    }
+
     fn order(&mut self, order: &[SortExpr], node: &mut Node, scope: &Scope) -> Result<Order> {
         order
             .iter()
             .map(|by| {
-                Ok((self.value(&by.expr, node, scope)?, Direction { ascends: by.asc, nulls_first: by.nulls_first }))
+                let value = self.value(&by.expr, node, scope)?;
+                Ok((self.sortable(value, node)?, Direction { ascends: by.asc, nulls_first: by.nulls_first }))
             })
             .collect()
     }

@@ -262,3 +262,20 @@ fn a_truncation_removes_all_earlier_rows() {
     pond.feed("t", [put(0, "z", 4), (1, None), put(1, "x", 1)].map(json)).tick();
     assert_eq!(rows(&mut pond, "v"), ["x 1"]);
 }
+
+#[test]
+fn a_null_in_a_struct_or_a_list_sorts_above_all_values() {
+    let mut program =
+        program(&["select c from t order by (a, key) limit 1", "select m[2] from (select max([a, key]) m from t)"]);
+    program.feed("t", &[put(1, "x", 9), put(2, "y", None), put(3, "z", 100)]).expect(&["x", "2"]);
+    program.feed("t", &[(1, None), (2, None)]).expect(&["z", "3"]);
+}
+
+#[test]
+fn integers_of_each_length_keep_their_values_and_their_order() {
+    let mut program = program(&["select min(a), max(a), sum(a) from t"]);
+    for a in (0..63).filter(|bit| matches!(bit % 8, 0 | 7)).map(|bit| 1_i64 << bit).chain([i64::MAX]) {
+        program.feed("t", &[put(1, "x", a), put(2, "x", !a), put(3, "x", -a), put(4, "x", a - 1)]);
+        program.expect(&[&format!("{} {a} -2", !a)]);
+    }
+}

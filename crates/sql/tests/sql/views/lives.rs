@@ -325,6 +325,11 @@ fn what_a_view_cannot_do_is_refused_by_name() {
         ("select a from tumble(e, ts, interval '0 seconds')", "a window needs"),
         ("select a from tumble(e, c, interval '1 hour')", "timestamp"),
         ("select a from tumble(e, ts)", "SIZE"),
+        (
+            "with w as (select window_start m from tumble(e, ts, interval '1 minute')) \
+             select m from tumble(w, m, interval '1 hour')",
+            "a bound of another",
+        ),
         ("select a from hop(e, ts, interval '1 hour', interval '1 minute')", "slide"),
         ("select a from session(e, ts, interval '1 hour')", "group by"),
         ("select a from t except all select a from u", "except all"),
