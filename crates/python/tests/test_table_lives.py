@@ -407,6 +407,17 @@ def test_replaced_table():
         assert rows_of(pond.tick(), "again") == {1: "a"}
 
 
+def test_a_reader_that_gets_a_second_table_would_lack_its_rows():
+    def build(app, has_both):
+        one, other = (source(app, f"{name}-in").to_table(name) for name in "ab")
+        collect(one.updates().union(other.updates()) if has_both else one.updates())
+
+    with Pond(lambda app: build(app, False), edition=2) as pond:
+        pond.feed("b-in", [(1, "a")]).tick().stop_gracefully().build = lambda app: build(app, True)
+        with refusal("unfilled_reader", "out"):
+            pond.tick()
+
+
 def test_a_migration_reaches_the_versions_of_a_join_and_is_refused_under_a_sum():
     def build(app, sums, migrates):
         table = prices(app).versioned(0)

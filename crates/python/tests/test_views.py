@@ -252,3 +252,24 @@ def test_a_view_with_an_impossible_constant_is_refused_before_its_first_row(pond
     with pytest.raises(mp.ConfigurationError, match="2026-02-30"):
         query = "select shop from orders where sold > '2026-02-30'"
         pond(lambda app: collect(app.sql("v", query, orders=orders_of(app)).stream())).tick()
+
+
+@pytest.mark.parametrize("before", ["aa", "ba"])
+@pytest.mark.parametrize("query", ["select shop from x join y using (shop)", "select price from x union all select -price from y"])
+def test_a_view_keeps_each_table_in_its_role(pond, query, before):
+    def program(x, y, names="ab"):
+        def build(app):
+            tables = {name: app.table(name, mp.Channel(), Order) for name in names}
+            if "c" in names:
+                app.renamed("a", "c")
+                app.renamed("a.table", "c.table")
+            app.sql("v", query, x=tables[x], y=tables[y]).weighted().sink("out", mp.FileSink("out"))
+
+        return build
+
+    test = pond(program(*before), edition=2)
+    test.tick().stop_gracefully().build = program("a", "b")
+    with pytest.raises(mp.ConfigurationError, match="replaced_table|unfilled_reader"):
+        test.tick()
+    test.build = program(*before.replace("a", "c"), names="cb")
+    assert test.tick().doubts() == []

@@ -115,6 +115,21 @@ impl Fingerprint {
         tables
     }
 
+    /// Returns the tables that a part reads itself, in the order of its inputs.
+    pub(super) fn inputs_of(&self, name: &str) -> Vec<&str> {
+        let parts = |name: &str| Some(self.0.get(name)?.rsplit_once(" of ")?.1.split(", "));
+        // `beginning_with` repeats the first input.
+        let mut inputs = Vec::from_iter(parts(name).into_iter().flatten());
+        inputs.dedup();
+        let mut tables = Vec::new();
+        for part in inputs {
+            tables.extend(parts(&format!("{part}.out")).unwrap_or_else(|| part.split(", ")));
+        }
+        tables.retain(|part| self.kind_of(part) == Some(TABLE));
+        tables.dedup();
+        tables
+    }
+
     /// Marks a part, after its kind.
     pub(super) fn place(&mut self, name: &str, placement: &str) {
         if let Some(what) = self.0.get_mut(name) {

@@ -13,7 +13,7 @@ use millpond_state::{StateStore, hash};
 use crate::rdd::{Rdd, RddEnv};
 use crate::stream::outside::each_batch;
 use crate::stream::state::{ADDED, AnyOperator, Stateful};
-use crate::stream::{BatchRun, DStream, Fingerprint, GraphParts, Outside};
+use crate::stream::{BatchRun, DStream, Fingerprint, GraphParts, Outside, of_view};
 
 /// What a reader gets of its table in a batch.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -71,11 +71,28 @@ impl Fill {
         let (table, readers) = (&*self.stream, parts.readers_of(&self.stream));
         let (old, new): (Vec<_>, Vec<_>) =
             readers.into_iter().partition(|reader| earlier.0.contains_key(&*reader.name));
+        // In a view, each table has its own role.
+        for name in earlier.0.keys().filter(|name| of_view(name).is_some()) {
+            let [were, are] = [earlier, &parts.fingerprint].map(|program| program.inputs_of(name));
+            if were != are && are.first() == Some(&table) {
+                let detail = format!("`{name}` has the rows of the tables {were:?}, and reads {are:?} now");
+                parts.doubts.at(&**name).raise(Doubt::REPLACED_TABLE, 1, detail)?;
+            }
+        }
         for name in old.iter().map(|reader| &reader.name) {
             let (were, are) = (earlier.tables_before(name), parts.fingerprint.tables_before(name));
+            let doubts = parts.doubts.at(name.clone());
             if let Some(was) = were.difference(&are).next().filter(|_| !were.contains(table)) {
-                let detail = format!("`{name}` has the rows of `{was}`, and reads `{table}` now");
-                parts.doubts.at(name.clone()).raise(Doubt::REPLACED_TABLE, 1, detail)?;
+                doubts.raise(
+                    Doubt::REPLACED_TABLE,
+                    1,
+                    format!("`{name}` has the rows of `{was}`, and reads `{table}` now"),
+                )?;
+            } else if !were.is_empty() && !were.contains(table) && are.contains(table) && earlier.0.contains_key(table)
+            {
+                let detail =
+                    format!("`{name}` does not get the existing rows of `{table}`, because it has run without them");
+                doubts.raise(Doubt::UNFILLED_READER, 1, detail)?;
             }
         }
         let Some(first) = new.first().filter(|_| earlier.0.contains_key(table)) else { return Ok(()) };
