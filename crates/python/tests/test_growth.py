@@ -24,6 +24,7 @@ def test_a_postgres_source_continues_its_slot_and_its_table(site, postgres):
     psql(postgres, "CREATE TABLE payments (id serial PRIMARY KEY)")
     for stage, (tasks, app) in enumerate(site.growing("directory", "store", 1, 2, 3), 1):
         psql(postgres, "INSERT INTO payments SELECT FROM generate_series(1, 10)")
+        app.allow("split_transactions", "payments")
         changes = app.source("payments", mp.PostgresSource(postgres, "payments", through=site.through(tasks)))
         site.write(changes.filter(lambda change: change.kind in ("copied", "insert")).map(lambda change: change.row["id"]))
         site.write(changes.as_table("table").updates().map(lambda pair: pair[0]), "rows")
@@ -35,13 +36,19 @@ def test_a_postgres_source_continues_its_slot_and_its_table(site, postgres):
 
 def test_split_transactions(site, postgres):
     psql(postgres, "CREATE TABLE payments (id serial PRIMARY KEY)")
-    for stage, (tasks, app) in enumerate(site.growing("store", 1), 1):
+    for stage, (tasks, app) in enumerate(site.growing("store", 1, edition=1), 1):
         psql(postgres, "INSERT INTO payments DEFAULT VALUES")
         changes = app.source("payments", mp.PostgresSource(postgres, "payments", through=site.through(tasks)))
         site.write(changes.filter(lambda change: change.kind in ("copied", "insert")).map(lambda change: change.row["id"]))
         with app.start() as running:
             site.results(running, stage)
             assert ("split_transactions" in [raised.doubt for raised in running.doubts()]) == (stage == 2)
+    for tasks in 1, 2:
+        app = site.app(tasks, suffix=f"-by{tasks}", only=range(tasks - 1, tasks))
+        app.source("payments", mp.PostgresSource(postgres, "payments", through=site.through(tasks))).discard()
+        with pytest.raises(mp.ConfigurationError, match="split_transactions") as raised:
+            app.start()
+        assert raised.value.exit_code == 78
 
 
 def test_a_channel_keeps_its_name_and_its_ids(site):

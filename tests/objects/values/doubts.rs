@@ -68,8 +68,7 @@ fn a_skipped_field_is_no_doubt_in_an_optional_column_or_without_an_upsert() {
 
 #[test]
 fn doubt_guessed_field() {
-    let rows = vec![json!({"id": 1, "debt": 0})];
-    let wanted = (rows.clone(), Some(rows));
+    let wanted = (vec![json!({"id": 1, "debt": 0})], None);
     let fields = || [("id", FieldType::I64), ("debt", FieldType::Optional(FieldType::I64.into()))];
     assert_eq!(three_ways(Doubt::GUESSED_FIELD, "out:debt", 1, |way| into_lake!(way, "delta", &[PAID])), wanted);
     let declared = |way| into_lake!(way, "delta", &[PAID], schema(fields()));

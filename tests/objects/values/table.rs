@@ -144,6 +144,8 @@ struct Settings {
 fn start(Settings { place, brokers, topics, registry, postgres, catalog }: &Settings) -> Result<Running> {
     let builder = StreamingContext::builder(&topics[0]).directory(place.join("pond")).edition(2).partitions(1);
     let builder = builder.batch_interval(milliseconds(200)).checkpoint_interval(minutes(60));
+    let lakes = LAKES.iter().flat_map(|lake| [format!("{lake}:debt"), format!("{lake}-declared:debt")]);
+    let builder = lakes.fold(builder, |builder, place| builder.allow(Doubt::GUESSED_FIELD, &place));
     let context = builder.graceful_stop_timeout(LIMIT).open(|graph| {
         let rows = graph.source("in", FileSource::directory(place.join("in")).json::<u32>()).map(row);
         let files = |name: &str| FileSource::glob(format!("{}/{name}/batch-*/*", place.display()));

@@ -348,15 +348,18 @@ impl<'g> Graph<'g> {
     /// # }
     /// ```
     pub fn source<S: Source>(&self, name: &str, mut source: S) -> DStream<'g, S::Item> {
-        // Other sources are refused in any cluster, with better advice.
-        if let Some(storage) = self.cluster()
-            && source.replay() == Replay::ByPosition
-            && let Err(error) = Doubts::here().at(name).run(|| source.divide(&storage.task))
-        {
+        let joined = Doubts::here().at(name).run(|| {
+            // Other sources are refused in any cluster, with better advice.
+            if let Some(storage) = self.cluster().filter(|_| source.replay() == Replay::ByPosition) {
+                source.divide(&storage.task)?;
+            }
+            if self.storage().is_some() {
+                source.join_cluster();
+            }
+            Ok(())
+        });
+        if let Err(error) = joined {
             self.fail(format!("source `{name}`: {error}"));
-        }
-        if self.storage().is_some() {
-            source.join_cluster();
         }
         self.add_stream(name, source, Scope::Gathered, true)
     }

@@ -14,7 +14,7 @@ use super::positions::{self, Positions};
 use super::{ChannelSource, Receiver, ReceiverSource, partition};
 use millpond_connector::clock::SystemClock;
 use millpond_connector::cluster::Task;
-use millpond_connector::doubt::Doubt;
+use millpond_connector::doubt::{Doubt, Doubts};
 use millpond_connector::error::{Error, ErrorKind, Result};
 use millpond_connector::guard;
 use millpond_connector::log::{BlockLog, Budget, MemoryBatchLog};
@@ -27,6 +27,7 @@ use millpond_connector::time::BatchTime;
 
 /// The position that names the task whose receiver this one continues. Like an answer, it belongs to no partition.
 const FORMER: &str = "\0answers//receiver";
+const SPLITS: &str = "a batch takes its records from the topic, and can end inside of a transaction";
 
 /// A source whose records pass through a Kafka topic, so that it can run in a cluster.
 ///
@@ -42,6 +43,7 @@ pub struct Through<T, R = ()> {
     channel: Option<Arc<Result<ChannelSource<T>>>>,
     /// Whether pushes without a key go to a partition of their process.
     spreads: Arc<AtomicBool>,
+    has_transactions: bool,
     kind: PhantomData<fn() -> R>,
 }
 
@@ -53,8 +55,7 @@ trait Relayed: Source {
 impl<R: Receiver, T: Send + 'static> Relayed for ReceiverSource<R, T> {
     fn start_through(&mut self, relay: &dyn Relay, start: SourceStart) -> Result<()> {
         if self.limits.is_unfinished.is_some() {
-            Doubt::SPLIT_TRANSACTIONS
-                .raise("a batch takes its records from the topic, and can end inside of a transaction")?;
+            Doubt::SPLIT_TRANSACTIONS.raise(SPLITS)?;
         }
         let (mut writer, mut stored) = relay.exclusive_writer(&start.application)?;
         if let Some(inherited) = start.positions.as_deref().filter(|_| stored.is_empty()) {
@@ -89,7 +90,11 @@ impl<R: Receiver, T: Send + 'static> ReceiverSource<R, T> {
     /// ```
     pub fn through(self, topic: impl Relay) -> Through<T, R> {
         let through = Through::new(Arc::new(topic), self.decoder.clone());
-        Through { receiver: Mutex::new(Some(Box::new(self))), ..through }
+        Through {
+            has_transactions: self.limits.is_unfinished.is_some(),
+            receiver: Mutex::new(Some(Box::new(self))),
+            ..through
+        }
     }
 }
 
@@ -182,6 +187,7 @@ impl<T, R> Through<T, R> {
             receiver: Mutex::default(),
             channel: None,
             spreads: Arc::default(),
+            has_transactions: false,
             kind: PhantomData,
         }
     }
@@ -242,6 +248,9 @@ impl<T: Send + 'static, R: 'static> Source for Through<T, R> {
     }
 
     fn join_cluster(&mut self) {
+        if self.has_transactions {
+            Doubts::here().foresee(Doubt::SPLIT_TRANSACTIONS, SPLITS);
+        }
         self.reader().join_cluster();
     }
 

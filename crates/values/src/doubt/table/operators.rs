@@ -11,8 +11,8 @@ doubts! {
         "A new table lacks the rows that its source has read already.",
         both: "Give the table a source with a new name.";
     UNFILLED_READER "unfilled_reader": RefusesStart,
-        "A new reader of a table lacks its rows, because it shares its stream with an older one, or may be a renamed sink.",
-        both: "Call `updates()` or `differences()` once more for it. Remove a sink and add another in two steps.";
+        "A new reader of a table lacks its rows, because it shares its stream with an older one, has read other tables before, or may be a renamed sink.",
+        both: "Call `updates()` or `differences()` once more for it, or give it a new name. Remove a sink and add another in two steps.";
     REPLACED_TABLE "replaced_table": RefusesStart,
         "A mirror or another reader follows another table than before, and keeps the rows of the earlier one.",
         both: "Give the reader a new name, and empty the copy that it has written.";
@@ -92,9 +92,9 @@ doubts! {
     LAGGING_SHUFFLE "lagging_shuffle": Shown,
         "A cluster task gets shuffled records several batches late, so a window by arrival over all tasks may have them later than those of other keys.",
         both: "Use event time, or `gather` before the window.";
-    SPLIT_TRANSACTIONS "split_transactions": Shown,
+    SPLIT_TRANSACTIONS "split_transactions": RefusesStart,
         "The changes of a database go through a topic, so readers can see the results of a part of a transaction.",
-        both: "Accept it, or run one process with a store, which needs no topic.";
+        both: "Run one process with a store, which needs no topic.";
     MIXED_READ "mixed_read": Shown,
         "`get_many` reads keys of several tasks, so its values can be from different batches.",
         both: "Keep what must agree under one key, or after `gather`.";

@@ -4,7 +4,7 @@ doubts! {
     SKIPPED_FIELD "skipped_field": SafeDefault("resets the column to its default"),
         "An upsert into Postgres keeps the old value of a column whose field `skip_serializing_if` leaves out.",
         rust: "Name the column in `optional_columns`, or do not skip the field.";
-    GUESSED_FIELD "guessed_field": Shown,
+    GUESSED_FIELD "guessed_field": Stops,
         "A column gets the value of a skipped field by trying which usual value the type skips, or else null.",
         rust: "Remove the field's `skip_serializing_if`, or make it an `Option`.";
     FIELD_WITHOUT_COLUMN "field_without_column": Stops,
