@@ -1,8 +1,11 @@
 //! Operators on pairs of key and value: within a batch, over windows, and with state.
 
+use std::time::{Duration, Instant};
+
 use millpond::rdd::Value;
 use millpond::stream::{Updated, Updates};
 use millpond::{DStream, Datum, Error, Result, State, Values};
+use millpond_connector::rules::Rules;
 use pyo3::prelude::*;
 
 use crate::arguments::{Arguments, unknown};
@@ -13,6 +16,10 @@ use crate::graph::{self, Stream, Streams};
 use crate::keys::{self, KeyType, Pairs};
 use crate::reducer::Reducer;
 use crate::{doubts, migrations};
+
+/// A fold gets the values of a key in pieces, because taking one is a sign of life. They double while they take less than this time.
+const PIECE_TIME: Duration = Duration::from_millis(100);
+const FIRST_PIECE: usize = 8;
 
 pub(crate) fn apply<'g, K: KeyType>(
     operator: &str,
@@ -50,19 +57,22 @@ pub(crate) fn apply<'g, K: KeyType>(
         "reduce_state" => reduce_state(pairs, node)?,
         "update_active_by_key" if node.flag("with_removals")? => {
             let function = node.function("function")?;
-            let updated = pairs.update_chunks_with_removals(&name()?, move |_, updates| update_all(&function, updates));
+            let updated =
+                pairs.update_chunks_with_removals(&name()?, move |_, updates| update_all(&function, false, updates));
             with_options(seeded::<K, _, _>(updated, node, Ok)?, node)?.map_values(Option::unwrap_or_default)
         }
         "update_active_by_key" => {
-            let function = node.function("function")?;
+            let (function, folds) = (node.function("function")?, node.flag("accumulates")?);
             let updated =
-                pairs.update_active_by_key_in_chunks(&name()?, move |_, updates| update_all(&function, updates));
+                pairs.update_active_by_key_in_chunks(&name()?, move |_, updates| update_all(&function, folds, updates));
             with_options(seeded::<K, _, _>(updated, node, Ok)?, node)?
         }
         "update_state_by_key" => {
             let function = node.function("function")?;
             let updated = pairs.update_state_by_key_with(&name()?, move |_, key: &K, values, state| {
-                or_fail(attach(|py| update(function.bind(py), &mut Encoder::default(), &|| key.datum(), values, state)))
+                or_fail(attach(|py| {
+                    update(function.bind(py), usize::MAX, &mut Encoder::default(), &|| key.datum(), values, state)
+                }))
             });
             with_options(seeded::<K, _, _>(updated, node, Ok)?, node)?
         }
@@ -128,7 +138,7 @@ fn reduce_state<'g, K: KeyType>(pairs: Pairs<'g, K>, node: &Arguments<'_>) -> Re
         }
         Reducer::Python(function) => {
             let totals = pairs.update_active_by_key(&name, move |values, total: Option<Datum>| {
-                or_fail(attach(|py| fold(function.bind(py), total.into_iter().chain(values))))
+                or_fail(attach(|py| fold(function.bind(py), total.into_iter().chain(values.interruptible()))))
             });
             with_options(seeded::<K, _, _>(totals, node, Ok)?, node)
         }
@@ -190,24 +200,42 @@ pub(crate) fn with_access<'g, T: Send + 'static>(
 }
 
 /// Attaches once for a chunk of keys.
-fn update_all<K: KeyType>(function: &Function, updates: Updates<'_, K, Datum, Datum>) -> Result<Updated<K, Datum>> {
+fn update_all<K: KeyType>(
+    function: &Function,
+    folds: bool,
+    updates: Updates<'_, K, Datum, Datum>,
+) -> Result<Updated<K, Datum>> {
+    let piece = if folds && Rules::of_batch() > Rules::First { FIRST_PIECE } else { usize::MAX };
     attach(|py| {
         let (function, mut encoder) = (function.bind(py), Encoder::default());
-        updates.apply(|key, values, state| update(function, &mut encoder, &|| key.datum(), values, state))
+        updates.apply(|key, values, state| {
+            update(function, piece, &mut encoder, &|| key.datum(), values.interruptible(), state)
+        })
     })
 }
 
-/// Calls `function(new values, old state)`.
+/// Calls `function(new values, old state)`, at first with up to `piece` values.
 fn update(
     function: &Bound<'_, PyAny>,
+    mut piece: usize,
     encoder: &mut Encoder,
     key: &dyn Fn() -> Datum,
-    values: Values<'_, Datum>,
+    mut rest: Values<'_, Datum>,
     state: Option<Datum>,
 ) -> Result<Option<Datum>> {
     let (py, state) = (function.py(), state.unwrap_or_default());
-    let values = convert::list(py, values).map_err(|error| failed(py, error, &[("key", &key())]))?;
-    let updated = convert::object(py, &state).and_then(|state| function.call1((&values, state))).map_err(|error| {
+    let values = convert::list(py, rest.by_ref().take(piece)).map_err(|error| failed(py, error, &[("key", &key())]))?;
+    let updated = convert::object(py, &state).and_then(|state| {
+        let mut state = function.call1((&values, state))?;
+        while !rest.is_empty() {
+            let (began, more) = (Instant::now(), convert::list(py, rest.by_ref().take(piece))?);
+            values.as_sequence().in_place_concat(more.as_sequence())?;
+            state = function.call1((more, state))?;
+            piece <<= usize::from(began.elapsed() < PIECE_TIME);
+        }
+        Ok(state)
+    });
+    let updated = updated.map_err(|error| {
         let [key, state] = [&key(), &state].map(|datum| convert::shown_object(py, datum));
         let shown = [("key", key), ("values", Some(values.into_any())), ("state", state)];
         explained(py, error, shown.into_iter().filter_map(|(name, object)| Some((name, object?))).collect())

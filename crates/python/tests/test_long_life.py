@@ -200,6 +200,20 @@ def test_an_overloaded_application_stops_gracefully_and_a_changed_one_does_the_r
     assert lines_in(tmp_path / "out")[-1] == "a\t600"
 
 
+@pytest.mark.parametrize("operator", ["fold_state", "reduce_state", "reduce_by_key"])
+def test_a_slow_reduction_of_one_key_gives_signs_of_life_at_which_a_stop_ends_it(operator):
+    (app, channel, words), calls = application(), []
+    arguments = {"fold_state": ["sums", 0], "reduce_state": ["sums"], "reduce_by_key": []}[operator]
+    pairs = words.flat_map(lambda word: [(word, 1)] * 300)
+    sums = getattr(pairs, operator)(*arguments, lambda total, one: calls.append(time.sleep(0.1)) or total + one)
+    sums.sink("out", mp.FileSink("out"))
+    running = app.start()
+    channel.push_blocking("a")
+    until("a call", lambda: calls)
+    running.stop()
+    assert len(calls) < 100
+
+
 def test_a_stop_withdraws_the_first_plan_of_a_topic_that_is_read_from_its_beginning(tmp_path, brokers):
     topic, is_busy = f"t{uuid.uuid4().hex}", threading.Event()
     create(brokers, topic)

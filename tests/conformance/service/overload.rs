@@ -2,6 +2,8 @@
 
 use std::sync::atomic::{AtomicU64, Ordering};
 
+use millpond::collections::List;
+use millpond::event::{EventStream, Watermarks};
 use millpond::source::PartitionedSource;
 
 use super::*;
@@ -84,4 +86,59 @@ fn the_results_of_one_record_are_passed_on_in_pieces() {
     });
     life.batch(&[(1, 1_000_000)]);
     assert!(output::<u64>(&bench.collection, "held")[0] < 20_000);
+}
+
+/// A batch learns of a stop when it gives a sign of life, so the probes get theirs at the same places.
+#[test]
+fn each_call_of_a_slow_function_is_a_sign_of_life() {
+    const RECORDS: u64 = 300;
+    static CALLS: AtomicU64 = AtomicU64::new(0);
+    fn slow(one: u64, other: u64) -> u64 {
+        CALLS.fetch_add(1, Ordering::SeqCst);
+        std::thread::sleep(milliseconds(100));
+        one + other
+    }
+    fn timed(pairs: Pairs<'_>) -> EventStream<'_, Pair> {
+        pairs.event_time("time", |pair| pair.1, Watermarks::bounded_out_of_orderness(Duration::ZERO))
+    }
+    let programs: [fn(Pairs<'_>); 9] = [
+        |pairs| pairs.fold_state("s", 0, slow).discard(),
+        |pairs| pairs.map(|(a, b)| (b, a)).update_active_by_key("s", |_, _| Some(slow(0, 0))).discard(),
+        |pairs| pairs.reduce_by_key_and_window("s", slow, seconds(2), seconds(1)).discard(),
+        |pairs| pairs.map(|pair| pair.1).reduce(slow).discard(),
+        |pairs| pairs.map(|pair| pair.1).for_each_rdd(|all, _| Ok(all.fold(0, slow).map(drop)?)),
+        |pairs| pairs.map_with_collection("s", |_, _, _, _: &mut List<u64>| 0..slow(0, 0)).discard(),
+        |pairs| timed(pairs).tumbling(minutes(1)).reduce("s", slow).into_stream().discard(),
+        |pairs| timed(pairs).session(minutes(1)).reduce("s", slow).into_stream().discard(),
+        |pairs| {
+            timed(pairs).map_with_state("s", |_, _, _, _: &mut State<'_, u64>| Some(slow(0, 0))).into_stream().discard()
+        },
+    ];
+    for (number, program) in programs.into_iter().enumerate() {
+        let bench = Bench::new();
+        let life = Life::start(&bench, &program);
+        let pushes = Vec::from_iter((0..RECORDS).map(|number| life.pusher.push((1, number))));
+        pushes.into_iter().for_each(|push| push.wait().unwrap());
+        life.begin(&[]);
+        until("a call", || CALLS.load(Ordering::SeqCst) > 0);
+        life.running.stop().unwrap();
+        assert!(CALLS.swap(0, Ordering::SeqCst) < RECORDS / 3, "program {number}");
+    }
+}
+
+#[test]
+fn a_stop_poisons_no_lock_that_a_function_holds_while_it_takes_its_values() {
+    static LOCK: Mutex<()> = Mutex::new(());
+    let bench = Bench::new();
+    let life = Life::start(&bench, &|pairs| {
+        let counts = pairs.flat_map_values(|count| 0..count).update_active_by_key("counts", |values, _| {
+            let _held = LOCK.lock().unwrap();
+            Some(values.inspect(|_| std::thread::sleep(milliseconds(10))).count())
+        });
+        counts.discard();
+    });
+    let batch = life.begin(&[(1, 200)]);
+    until("the call", || LOCK.try_lock().is_err() || life.running.progress().committed >= batch);
+    life.running.stop().unwrap();
+    assert!(LOCK.lock().is_ok());
 }

@@ -22,4 +22,4 @@ pub(crate) use reports::{EventTime, Reported, TaskReports, Trial};
 pub use speculate::Speculation;
 pub(crate) use stage::Stage;
 pub(crate) use task::{Effect, Task};
-pub(crate) use watch::{OVERDUE, Watch};
+pub(crate) use watch::{OVERDUE, Watch, pulsing};

@@ -1,5 +1,6 @@
 //! Shows other threads where the running batch is and whether it advances, and lets them interrupt it.
 
+use std::ops::Deref;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
 use std::time::{Duration, Instant};
@@ -42,6 +43,14 @@ pub(crate) struct Sighting {
 
 pub(super) fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
     mutex.lock().unwrap_or_else(PoisonError::into_inner)
+}
+
+/// Makes each call of a reduction a sign of life.
+pub(crate) fn pulsing<A, B, R>(watch: impl Deref<Target = Watch>, f: impl Fn(A, B) -> R) -> impl Fn(A, B) -> R {
+    move |one, other| {
+        watch.pulse();
+        f(one, other)
+    }
 }
 
 impl Watch {

@@ -4,6 +4,7 @@ use std::cmp::Ordering;
 use std::sync::Arc;
 
 use super::{Key, Rdd};
+use crate::exec::pulsing;
 use millpond_connector::error::Result;
 use millpond_connector::source::chunk_len;
 
@@ -27,7 +28,7 @@ impl<'b, T: Send + 'static> Rdd<'b, T> {
             rdd.op.compute(partition, task, &mut |chunk| {
                 let mut records = chunk.into_iter();
                 if let Some(first) = folded.take().or_else(|| records.next()) {
-                    folded = Some(records.fold(first, &*each));
+                    folded = Some(records.fold(first, pulsing(task.watch(), &*each)));
                 }
                 Ok(())
             })?;
@@ -78,7 +79,7 @@ impl<'b, T: Send + 'static> Rdd<'b, T> {
         let partitions = self.run(move |rdd, partition, task| {
             let mut folded = Some(begin.clone());
             rdd.op.compute(partition, task, &mut |chunk| {
-                folded = folded.take().map(|folded| chunk.into_iter().fold(folded, &add));
+                folded = folded.take().map(|folded| chunk.into_iter().fold(folded, pulsing(task.watch(), &add)));
                 Ok(())
             })?;
             Ok(folded)

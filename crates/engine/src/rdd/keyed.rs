@@ -11,7 +11,7 @@ use serde::de::DeserializeOwned;
 use super::bucket::Bucket;
 use super::combine::{Block, CombineTable};
 use super::{Compute, Exchange, Feed, Out, Rdd, in_chunks};
-use crate::exec::Task;
+use crate::exec::{Task, pulsing};
 use millpond_connector::controls::seeded;
 use millpond_connector::error::{Error, Result};
 
@@ -117,7 +117,7 @@ impl<'b, K: Key, V: Send + 'static> Rdd<'b, (K, V)> {
         let partition_of = partition_of_shards(shards, partitions);
         let exchange = Exchange::new(self, partitions, move |parent: &Rdd<'static, (K, V)>, m, task| {
             let mut tables: Vec<CombineTable<K, C>> = (0..partitions).map(|_| CombineTable::new()).collect();
-            let (mut block, mut checked) = (Block::new(), false);
+            let (mut block, mut checked, add) = (Block::new(), false, pulsing(task.watch(), &add));
             let codec = of_state.unwrap_or_else(key_codec::<K>);
             parent.op.compute(m, task, &mut |chunk| {
                 task.enter_with(&inner, chunk.len());
@@ -204,7 +204,7 @@ where
         let Some(mut merged) = tables.next() else { return Ok(()) };
         task.enter(&self.label);
         for table in tables {
-            merged.merge(table, &self.merge);
+            merged.merge(table, &pulsing(task.watch(), &self.merge));
         }
         in_chunks(merged.into_records(), out)
     }

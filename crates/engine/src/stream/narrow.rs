@@ -8,6 +8,7 @@ use serde::de::DeserializeOwned;
 use super::run::for_user;
 use super::scope::Scope;
 use super::{DStream, Graph, Upstream};
+use crate::exec::pulsing;
 use crate::rdd::in_chunks;
 use crate::rdd::{Rdd, StorageLevel};
 use millpond_connector::error::{BoxError, Error, Result};
@@ -363,7 +364,7 @@ impl<'g, T: Send + 'static> DStream<'g, T> {
     /// # }
     /// ```
     pub fn reduce(self, f: impl Fn(T, T) -> T + Send + Sync + 'static) -> DStream<'g, T> {
-        let (f, scope) = (Arc::new(f), self.scope_of_total("reduce"));
+        let (f, scope) = (Arc::new(pulsing(self.graph.watch(), f)), self.scope_of_total("reduce"));
         let reduced = self.apply("reduce", move |rdd, label, _| {
             let (each, all) = (f.clone(), f.clone());
             let partial = rdd.map_partitions_labelled(label, move |records| records.reduce(|a, b| each(a, b)));

@@ -113,6 +113,7 @@ where
         self.rdd.op.compute(task.partition, task, &mut |chunk| {
             task.enter_with(&self.label, chunk.len());
             for record in &chunk {
+                task.watch().go_on()?;
                 (self.encode)(record, task.batch, &mut records).map_err(Error::or_later)?;
             }
             if let Some(to_value) = self.keep_values {

@@ -90,7 +90,7 @@ impl<'g, K: Key, V: Send + 'static> DStream<'g, (K, V)> {
     ) -> DStream<'g, (K, S)> {
         self.graph.accumulates(name);
         self.update_active_by_key(name, move |values, state| {
-            Some(values.fold(state.unwrap_or_else(|| initial.clone()), &f))
+            Some(values.interruptible().fold(state.unwrap_or_else(|| initial.clone()), &f))
         })
     }
 
@@ -381,6 +381,7 @@ impl<K: Key, V: Send + 'static, S: Value, O> UpdateRdd<K, V, S, O> {
                 next: &groups.next,
                 state: &mut state,
                 label: &self.batch.label,
+                watch: task.watch(),
             };
             let updated = (self.f.active)(task.batch, updates)?;
             if let Some(gathered) = &mut gathered {

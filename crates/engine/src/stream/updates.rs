@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use millpond_state::{Partition, Slot, prefetch_heap};
 
+use crate::exec::Watch;
 use crate::rdd::Value;
 use millpond_connector::error::Result;
 
@@ -26,11 +27,19 @@ pub struct Values<'a, V> {
     /// For each value, the index of the next value of the same key; `END` after the last.
     next: &'a [u32],
     at: u32,
+    watch: Option<&'a Watch>,
+    is_interruptible: bool,
 }
 
 impl<V> Values<'_, V> {
     pub(super) fn none() -> Self {
-        Values { all: &mut [], next: &[], at: END }
+        Values { all: &mut [], next: &[], at: END, watch: None, is_interruptible: false }
+    }
+
+    /// Lets a stop unwind the loop over the values, which must hold no lock of the user. It is public for the Python package.
+    #[doc(hidden)]
+    pub fn interruptible(self) -> Self {
+        Values { is_interruptible: true, ..self }
     }
 
     /// Returns the sum of the remaining values. Unlike `Iterator::sum`, it needs no type annotation.
@@ -73,6 +82,9 @@ impl<V> Iterator for Values<'_, V> {
         if self.at == END {
             return None;
         }
+        if self.watch?.go_on().is_err() && self.is_interruptible {
+            self.watch?.pulse();
+        }
         let at = self.at as usize;
         self.at = self.next[at];
         self.all.get(self.at as usize).into_iter().for_each(prefetch_heap);
@@ -91,6 +103,7 @@ pub struct Updates<'a, K, V, S: Value> {
     pub(super) values: &'a mut [Option<V>],
     pub(super) next: &'a [u32],
     pub(super) label: &'a Arc<str>,
+    pub(super) watch: &'a Watch,
     pub(super) state: &'a mut Partition<S>,
 }
 
@@ -128,12 +141,19 @@ impl<K, V, S: Value> Updates<'_, K, V, S> {
     pub fn apply(self, mut f: impl FnMut(&K, Values<'_, V>, Option<S>) -> Result<Option<S>>) -> Result<Updated<K, S>> {
         let mut made = Updated::of(Vec::with_capacity(self.groups.len()));
         for (position, (group, key)) in self.groups.iter().zip(self.keys).enumerate() {
+            self.watch.go_on()?;
             self.state.prefetch_after(self.slots, position);
             self.groups
                 .get(position + GROUPS_AHEAD)
                 .into_iter()
                 .for_each(|later| prefetch_heap(&self.values[later.first as usize]));
-            let new = Values { all: self.values, next: self.next, at: group.first };
+            let new = Values {
+                all: self.values,
+                next: self.next,
+                at: group.first,
+                watch: Some(self.watch),
+                is_interruptible: false,
+            };
             let stored = self.state.get_mut(self.slots[position]);
             let had_state = stored.is_some();
             let updated = f(&key, new, stored.take())?;

@@ -131,6 +131,7 @@ where
         let mut output = Output::new(out, task, label);
         for_each_looked_up(&mut state, buckets, |state, Keyed { key, value, .. }, slot| {
             work.collection.pages().select(state.key(slot));
+            task.watch().go_on()?;
             let made = for_key(&key, || f(task.batch, &key, value, &mut work.collection));
             if work.collection.pages().has_changed() {
                 work.note(state, slot);

@@ -72,6 +72,7 @@ impl<K: Key, V: Send + 'static> Compute<(K, (u64, V))> for ByPane<K, V> {
                     |before| match before {
                         Some((first, (time_ms, before))) => {
                             merged += 1;
+                            task.watch().pulse();
                             (first, (time_ms, for_key(&key, || (self.reduce)(before, value))))
                         }
                         None => {

@@ -168,7 +168,7 @@ impl<K: Key, V: Send + 'static, R: Rules<V>> EventRdd<K, V, R> {
         agenda: &mut Agenda<'_>,
         output: &mut Output<'_, '_, K, R::Output>,
     ) -> Result<Vec<Late<(K, V)>>> {
-        let (mut late, watermark_ms) = (Vec::new(), call.before_ms);
+        let (mut late, watermark_ms, watch) = (Vec::new(), call.before_ms, output.task.watch());
         for_each_looked_up(state, buckets, |state, Keyed { key, value: (time_ms, value), .. }, slot| {
             let watermark_ms =
                 floors.iter().find(|(share, _)| share.has(state.key(slot))).map_or(watermark_ms, |floor| floor.1);
@@ -192,6 +192,7 @@ impl<K: Key, V: Send + 'static, R: Rules<V>> EventRdd<K, V, R> {
             };
             call.select(state.key(slot));
             let of_key = state.get_mut(slot).get_or_insert_with(OfKey::default);
+            watch.go_on()?;
             for_key(&key, || self.rules.add(&mut of_key.state, time_ms, value, call));
             if let Some(due_ms) = self.rules.due_ms(&of_key.state).filter(|due_ms| of_key.entered.add(*due_ms)) {
                 agenda.enter(due_ms, state.key(slot));

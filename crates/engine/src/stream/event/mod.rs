@@ -209,6 +209,7 @@ impl<T: Send + 'static, F: Fn(&T) -> u64 + Send + Sync> Compute<(u64, T)> for Ti
             task.enter_with(&self.label, chunk.len());
             records += chunk.len() as u64;
             let timed = chunk.into_iter().map(|record| {
+                task.watch().pulse();
                 let time_ms = (self.time_ms)(&record).min(END_MS);
                 oldest_ms = oldest_ms.min(time_ms);
                 if time_ms <= self.latest_ms {

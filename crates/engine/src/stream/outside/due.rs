@@ -11,6 +11,7 @@ use serde::Serialize;
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
 use super::Outside;
+use crate::exec::Watch;
 use crate::rdd::{Key, Probe, RddEnv, Skipped, Strand};
 use crate::stream::Graph;
 
@@ -33,7 +34,10 @@ pub(in crate::stream) struct DueCalls {
 
 /// Those of one task. Nearly always, all of them are made.
 #[derive(Default)]
-pub(in crate::stream) struct Due(Option<Box<Screening>>);
+pub(in crate::stream) struct Due {
+    screening: Option<Box<Screening>>,
+    watch: Option<Arc<Watch>>,
+}
 
 struct Screening {
     calls: DueCalls,
@@ -64,7 +68,7 @@ impl DueCalls {
         let (skipped, occasion) = (self.outside.skipped(&self.part)?, self.outside.occasion());
         let probe = occasion.probe.clone().filter(|_| occasion.probed.as_deref() == Some(&self.part));
         let probe = probe.or_else(|| occasion.idle.iter().any(|idle| **idle == *self.part).then(Arc::default));
-        Ok(Due((probe.is_some() || !skipped.is_empty()).then(|| {
+        let screening = (probe.is_some() || !skipped.is_empty()).then(|| {
             let strand = (self.part.to_string(), env.batch, partition);
             Box::new(Screening {
                 calls: self.clone(),
@@ -77,19 +81,21 @@ impl DueCalls {
                 counts: HashMap::new(),
                 found: None,
             })
-        })))
+        });
+        Ok(Due { screening, watch: Some(self.outside.signals.watch.clone()) })
     }
 }
 
 impl Due {
     pub(in crate::stream) fn screens(&self) -> bool {
-        self.0.is_some()
+        self.screening.is_some()
     }
 
-    /// Returns whether to make a call. `what` and `value` describe it in its dead letter.
+    /// Returns whether to make a call, and gives a sign of life. `what` and `value` describe it in its dead letter.
     #[inline]
     pub(in crate::stream) fn admits(&mut self, what: &str, key: &[u8], time_ms: u64, value: &dyn Fn() -> Json) -> bool {
-        self.0.as_mut().is_none_or(|screening| screening.admits(what, key, time_ms, value))
+        self.watch.iter().for_each(|watch| watch.pulse());
+        self.screening.as_mut().is_none_or(|screening| screening.admits(what, key, time_ms, value))
     }
 }
 

@@ -222,6 +222,10 @@ impl Graph<'_> {
     pub(super) fn outside(&self) -> Arc<Outside> {
         self.with_parts(|parts| parts.outside.clone())
     }
+
+    pub(crate) fn watch(&self) -> Arc<crate::exec::Watch> {
+        self.outside().signals.watch.clone()
+    }
 }
 
 impl Outside {

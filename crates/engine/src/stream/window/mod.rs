@@ -28,6 +28,7 @@ use run::Place;
 use super::DStream;
 use super::scope::{Home, Scope};
 use super::state::{Part, Stateful, Types, WindowValues};
+use crate::exec::pulsing;
 use crate::rdd::{Key, Value};
 
 /// Kind of a keyed window with an inverse function. Checkpoints contain it, so it keeps the name that the method had in
@@ -166,8 +167,9 @@ impl<'g, K: Key + Clone, V: Value> DStream<'g, (K, V)> {
         let keep = move |key: &K, value: &V| keep(key, value);
         let reduce = Arc::new(f);
         let each = reduce.clone();
-        let work =
-            inverse::WithInverse { name: place.name.clone(), keys, reduce: move |a, b| reduce(a, b), inverse, keep };
+        let reduce = pulsing(self.graph.watch(), move |a, b| reduce(a, b));
+        let inverse = pulsing(self.graph.watch(), inverse);
+        let work = inverse::WithInverse { name: place.name.clone(), keys, reduce, inverse, keep };
         run::stream(self.reduce_for(&place, each), place, work).in_scope(scope)
     }
 
@@ -201,7 +203,8 @@ impl<'g, K: Key + Clone, V: Value> DStream<'g, (K, V)> {
         self.graph.add_readable(WindowValues::readable(&keys, move |_: &K, stacks: &stacks::Stacks<V>| {
             stacks.value(&*whole)
         }));
-        let work = stacks::WithoutInverse { name: place.name.clone(), keys, reduce: move |a, b| reduce(a, b) };
+        let reduce = pulsing(self.graph.watch(), move |a, b| reduce(a, b));
+        let work = stacks::WithoutInverse { name: place.name.clone(), keys, reduce };
         let reduced = self.reduce_for(&place, each).map(|(key, value)| (key, Some(value)));
         run::stream(reduced, place, work).in_scope(scope)
     }
