@@ -83,6 +83,8 @@ impl RocksDatabase {
         db_options.set_stats_dump_period_sec(0);
         // Otherwise opening reads the properties of every table file.
         db_options.set_skip_stats_update_on_db_open(true);
+        // By default, each column family would start 16 threads.
+        db_options.set_max_file_opening_threads(options.background_threads.max(2) as i32);
         db_options.set_max_open_files(options.open_files_limit);
         let spare = BTreeSet::from_iter(expected.iter().filter(|_| operators.is_empty()).map(|name| family_name(name)));
         let families = std::iter::once("default".to_string())
