@@ -92,6 +92,11 @@ fn a_slow_broker_makes_results_late_and_none_wrong() {
 
 #[test]
 fn the_topics_of_an_application_in_a_cluster_get_three_replicas_although_input_and_output_have_fewer() {
+    assert_three_replicas(true);
+    assert_three_replicas(false);
+}
+
+fn assert_three_replicas(has_sink: bool) {
     let (cluster, place) = (cluster(), tempfile::tempdir().unwrap());
     let [application, input, output] = ["copies", "in", "out"].map(unique_name);
     cluster.create_topic(&input, 2, 1, &[]).unwrap();
@@ -102,7 +107,10 @@ fn the_topics_of_an_application_in_a_cluster_get_three_replicas_although_input_a
     let opened = StreamingContext::builder(&application).directory(place.path().join("machine")).cluster(tasks).open(
         move |graph| {
             let lines = graph.source("in", KafkaSource::subscribe(&brokers, [&input]).utf8());
-            lines.gather("all").sink("out", KafkaSink::to(&brokers, &output));
+            match has_sink {
+                true => lines.gather("all").sink("out", KafkaSink::to(&brokers, &output)),
+                false => lines.gather("all").discard(),
+            }
             Ok(())
         },
     );

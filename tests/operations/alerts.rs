@@ -235,3 +235,13 @@ fn cause_trouble(disk: &Path) {
         });
     }
 }
+
+#[test]
+fn the_deployment_of_a_cluster_has_its_probes_a_disruption_budget_and_the_address_of_the_pod() {
+    let text = std::fs::read_to_string(ops("kubernetes-cluster.yml")).unwrap();
+    let text = Vec::from_iter(text.split_whitespace()).join(" ");
+    for (probe, path) in [("startup", "/readyz"), ("readiness", "/readyz"), ("liveness", "/livez")] {
+        assert!(text.contains(&format!("{probe}Probe: httpGet: {{ path: {path},")), "{probe}");
+    }
+    assert!(text.contains("kind: PodDisruptionBudget") && text.contains("fieldPath: status.podIP"));
+}

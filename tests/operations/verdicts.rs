@@ -87,7 +87,7 @@ fn a_sink_whose_broker_is_away_is_named() {
 }
 
 #[test]
-fn a_full_disk_is_named() {
+fn a_full_disk_is_named_and_waited_for() {
     millpond_test_support::on_small_disk("40m", fill_the_disk);
 }
 
@@ -95,13 +95,14 @@ fn fill_the_disk(place: &std::path::Path) {
     let (pusher, source) = channel::<String>();
     let collection = Collection::new();
     let context = builder("full-disk", place).log_segment_bytes(1 << 20).open(|graph| {
-        graph.source("texts", source).map(|text| text.len() as u64).sink("lengths", collection.sink());
+        let lengths = graph.source("texts", source).map(|text| (0, text.len()));
+        lengths.fold_state("total", 0, |total, length| total + length).sink("lengths", collection.sink());
         Ok(())
     });
     let running = context.unwrap().start().unwrap();
     let push = std::thread::spawn(move || {
-        // About a megabyte per second. Ends with an error when the context stops.
-        while pusher.push_blocking("a".repeat(10_000)).is_ok() {
+        // About a megabyte per second. Pushes are refused while the disk is full.
+        while !pusher.push_blocking("a".repeat(10_000)).is_err_and(|error| error.kind() != millpond::ErrorKind::Retry) {
             std::thread::sleep(Duration::from_millis(10));
         }
     });
@@ -110,7 +111,11 @@ fn fill_the_disk(place: &std::path::Path) {
     let _ = std::fs::write(place.join("others"), vec![1; 64 << 20]);
     let status = status_when(&running, "full", |status| verdict(status).1.to_lowercase().contains("no space"));
     assert_eq!(status["summary"]["verdict"]["level"], "bad");
+    assert!(!running.await_termination_for(Duration::from_secs(8)).unwrap());
     std::fs::remove_file(place.join("others")).unwrap();
+    let records = running.progress().records;
+    status_when(&running, "going on", |_| running.progress().records > records);
+    running.await_committed(running.progress().planned, LIMIT).unwrap();
     running.stop().unwrap();
     push.join().unwrap();
 }

@@ -80,7 +80,7 @@ fn kills_while_a_large_backlog_is_worked_off_with_little_memory() {
 fn faults_drawn_by_a_seed_leave_pipelines_of_a_seed_exactly_once() {
     let seed = crate::seed();
     let drawn = |fault: &Fault| is_possible(fault, Pipeline::KafkaRandom);
-    for seed in (0..crate::repetitions(1)).map(|number| seed.wrapping_add(number.into())) {
+    for seed in (0..crate::repetitions(2)).map(|number| seed.wrapping_add(number.into())) {
         let mut arena = Arena::new(Pipeline::KafkaRandom, Some(KafkaBroker::shared()), seed).unwrap();
         println!("{:?}", arena.setup().recipe);
         let faults = standard::of_processes().into_iter().filter(drawn);

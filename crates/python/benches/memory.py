@@ -6,6 +6,7 @@ import random
 import subprocess
 import sys
 import tempfile
+import time
 from collections.abc import Callable
 from contextlib import ExitStack
 from importlib import import_module
@@ -19,6 +20,20 @@ MEMORY_MIB, ALLOWED = 128, 1.25
 
 async def large_answer(request: str) -> str:
     return request.ljust(50_000)
+
+
+class Slow:
+    """Commits 10,000 records per second."""
+
+    cursor: Any = None
+
+    def read_cursor(self, key: str) -> Any:
+        return self.cursor
+
+    def commit(self, new: Any) -> bool:
+        time.sleep(len(new.records) / 10_000)
+        self.cursor = new.cursor
+        return True
 
 
 def count(stream: Any) -> None:
@@ -42,6 +57,9 @@ SHAPES: dict[str, tuple[int, int, Callable[[Any], None]]] = {
     "window": (300_000, 1000, lambda lines: count(lines.window("all", 600, 10))),
     "delta": (300_000, 1000, table(mp.DeltaSink)),
     "parquet": (300_000, 1000, table(mp.ParquetSink)),
+    "slow-sink": (250_000, 1000, lambda lines: lines.sink("out", mp.TransactionalSink(Slow))),
+    "words": (400_000, 40, lambda lines: count(lines.flat_map(lambda line: line.split("0")).count_by_value())),
+    "large": (800, 500_000, count),
     "kafka-zstd": (6000, 100_000, count),
 }
 

@@ -54,8 +54,8 @@ pub(crate) const SYNCS: &[Call] = &[Call::Sync, Call::SyncDirectory];
 const FULL: &str = "No space left on device";
 const FAILS: &str = "Input/output error";
 
-/// Full disks, one part at a time, until there is room again. The process waits if the log is affected. For other
-/// parts, it recovers internally a few times and then stops with the error.
+/// Full disks, one part at a time, until there is room again. The process waits. For other parts than the log, a
+/// program that limits its recoveries may stop with the error.
 pub(crate) const FULL_DISKS: [Trouble; 4] = [
     full(Part::Log, Expected::Recovers),
     full(Part::State, Expected::Stops(FULL)),

@@ -105,6 +105,14 @@ fn a_silence_has_only_heartbeats_and_no_batch_is_missed_before_one_is_due() {
 }
 
 #[test]
+fn with_a_store_a_silence_has_few_heartbeats_and_no_checkpoints() {
+    let mut driver = Driver::new(10);
+    driver.machine.schedule.pays_per_plan = true;
+    assert_eq!(driver.run_until(599_000), [150_000, 300_000, 450_000]);
+    assert!(driver.checkpoints.is_empty(), "{:?}", driver.checkpoints);
+}
+
+#[test]
 fn input_gets_the_next_batch_and_a_false_alarm_gets_none() {
     let mut driver = Driver::new(1000);
     driver.run_until(3500);
