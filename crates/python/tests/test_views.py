@@ -255,7 +255,9 @@ def test_a_view_with_an_impossible_constant_is_refused_before_its_first_row(pond
 
 
 @pytest.mark.parametrize("before", ["aa", "ba"])
-@pytest.mark.parametrize("query", ["select shop from x join y using (shop)", "select price from x union all select -price from y"])
+@pytest.mark.parametrize(
+    "query", ["select shop from x join y using (shop)", "select price from x union all select -price from y"]
+)
 def test_a_view_keeps_each_table_in_its_role(pond, query, before):
     def program(x, y, names="ab"):
         def build(app):
