@@ -113,6 +113,8 @@ fn kafka_word_count_goes_on_after_sigkill_and_ends_with_status_0_on_sigterm() {
 
     // Inspect the directory. Its sink is Kafka, so only the status file shows what was committed.
     let found = until("a note beyond the checkpoint", || {
+        // An idle pipeline has a checkpoint of its last batch.
+        place.produce([Outgoing::value(" ")]);
         let found = inspect(&place.folder.path().join("pond")).unwrap();
         (found.committed.batch > found.snapshot).then_some(found)
     });
