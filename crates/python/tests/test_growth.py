@@ -45,7 +45,7 @@ def test_split_transactions(site, postgres):
             assert ("split_transactions" in [raised.doubt for raised in running.doubts()]) == (stage == 2)
     for tasks in 1, 2:
         app = site.app(tasks, suffix=f"-by{tasks}", only=range(tasks - 1, tasks))
-        app.source("payments", mp.PostgresSource(postgres, "payments", through=site.through(tasks))).discard()
+        site.write(app.source("payments", mp.PostgresSource(postgres, "payments", through=site.through(tasks))).map(str))
         with pytest.raises(mp.ConfigurationError, match="split_transactions") as raised:
             app.start()
         assert raised.value.exit_code == 78

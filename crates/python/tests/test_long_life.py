@@ -214,6 +214,19 @@ def test_a_slow_reduction_of_one_key_gives_signs_of_life_at_which_a_stop_ends_it
     assert len(calls) < 100
 
 
+@pytest.mark.parametrize("count", [1, 9, 17, 5000])
+def test_a_reduction_in_pieces_has_each_value_once_and_in_order(tmp_path, count):
+    app, channel, words = application(batch_interval=0.05)
+    pairs = words.flat_map(lambda word: [(word, f"{number},") for number in range(count)])
+    pairs.fold_state("all", "", lambda a, b: a + b).sink("folded", mp.FileSink("folded"))
+    pairs.reduce_by_key(lambda a, b: a + b).sink("values", mp.FileSink("values"))
+    pairs.reduce_by_key(lambda a, b: a + b).map(tuple).sink("pairs", mp.FileSink("pairs"))
+    with app.start():
+        channel.push_blocking("a")
+    for name in "folded", "values", "pairs":
+        assert lines_in(tmp_path / name) == ["a\t" + "".join(f"{number}," for number in range(count))]
+
+
 def test_a_stop_withdraws_the_first_plan_of_a_topic_that_is_read_from_its_beginning(tmp_path, brokers):
     topic, is_busy = f"t{uuid.uuid4().hex}", threading.Event()
     create(brokers, topic)

@@ -22,6 +22,8 @@ InPieces = Callable[[list[Any]], Iterator[list[Any]]]
 
 # The engine gets control back after about this time, or this number of results of `flat_map`.
 _SLICE_SECONDS = 0.005
+# A key with at most this many values is reduced without a look at the clock.
+_SHORT_GROUP = 16
 _PIECE_RECORDS = 256
 _RULES_WITH_PIECES = 3
 
@@ -198,10 +200,35 @@ def _step_by_step(steps: Sequence[Step], has_keys: bool) -> InPieces:
     return run
 
 
+class Reduction(functools.partial[Any]):
+    """`functools.reduce` with a function, as the step after `group_by_key`."""
+
+    def ahead_of(self, steps: InPieces, has_keys: bool) -> InPieces:
+        """Reduces long groups to one value before the steps get them. Empty pieces give the engine control meanwhile."""
+        slices = _slicer()
+
+        def run(records: list[Any]) -> Iterator[list[Any]]:
+            for record in records:
+                if len(values := record[1] if has_keys else record) > _SHORT_GROUP:
+                    total = values[0]
+                    try:
+                        for part in slices(values[1:]):
+                            total = self(part, total)
+                            yield []
+                    except Exception as error:
+                        raise _RecordFailed(record) from error
+                    values[:] = [total]
+            yield from steps(records)
+
+        return run
+
+
 def fuse_in_pieces(steps: Sequence[Step], *, has_keys: bool, share_objects: bool = False) -> InPieces:
     """Like `fuse`, but the results of a `flat_map` never have to be in memory together."""
     at = next((at for at, step in enumerate(steps) if step.kind == "flat_map" and step.can_be_split), len(steps))
     before = _step_by_step(steps[:at], has_keys) if share_objects else in_slices(fuse(steps[:at], has_keys=has_keys))
+    if at > 0 and isinstance(steps[0].function, Reduction):
+        before = steps[0].function.ahead_of(before, has_keys)
     if at == len(steps):
         return before
     after = fuse_in_pieces(steps[at + 1 :], has_keys=has_keys, share_objects=True) if steps[at + 1 :] else None

@@ -235,7 +235,7 @@ class DStream(Outside[T], Collecting[T], Generic[T]):
         if isinstance(combine, str):
             return self._by_key("reduce_by_key", function=combine)._merged_by(combine)
         # One call from the engine for many keys, instead of one for each value.
-        return self.group_by_key().map_values(functools.partial(functools.reduce, combine))._merged_by(combine)
+        return self.group_by_key().map_values(_functions.Reduction(functools.reduce, combine))._merged_by(combine)
 
     def group_by_key(self: DStream[tuple[K, V]]) -> DStream[tuple[K, list[V]]]:
         """Returns each key of a batch with its values, in the order of the records."""
