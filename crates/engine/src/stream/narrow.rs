@@ -9,8 +9,7 @@ use super::run::for_user;
 use super::scope::Scope;
 use super::{DStream, Graph, Upstream};
 use crate::exec::pulsing;
-use crate::rdd::in_chunks;
-use crate::rdd::{Rdd, StorageLevel};
+use crate::rdd::{Rdd, StorageLevel, in_chunks};
 use millpond_connector::error::{BoxError, Error, Result};
 use millpond_connector::time::BatchTime;
 
