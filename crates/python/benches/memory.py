@@ -22,17 +22,20 @@ async def large_answer(request: str) -> str:
     return request.ljust(50_000)
 
 
+CURSORS: dict[str, Any] = {}
+
+
 class Slow:
     """Commits 10,000 records per second."""
 
-    cursor: Any = None
-
     def read_cursor(self, key: str) -> Any:
-        return self.cursor
+        return CURSORS.get(key)
 
     def commit(self, new: Any) -> bool:
+        if CURSORS.get(new.key) != new.previous:
+            return False
         time.sleep(len(new.records) / 10_000)
-        self.cursor = new.cursor
+        CURSORS[new.key] = new.cursor
         return True
 
 
