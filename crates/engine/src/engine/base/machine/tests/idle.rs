@@ -105,11 +105,11 @@ fn a_silence_has_only_heartbeats_and_no_batch_is_missed_before_one_is_due() {
 }
 
 #[test]
-fn with_a_store_a_silence_has_few_heartbeats_and_no_checkpoints() {
-    let mut driver = Driver::new(10);
+fn with_a_store_a_silence_has_few_heartbeats_and_no_news_to_upload() {
+    let mut driver = Driver::new(1000);
     driver.machine.schedule.pays_per_plan = true;
     assert_eq!(driver.run_until(599_000), [150_000, 300_000, 450_000]);
-    assert!(driver.checkpoints.is_empty(), "{:?}", driver.checkpoints);
+    assert!(!driver.machine.has_news());
 }
 
 #[test]
