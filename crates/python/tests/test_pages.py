@@ -12,6 +12,7 @@ from conftest import PACKAGE, ROOT
 
 # `make changed` finds the pages of a test by these names.
 PAGES = [
+    "docs/cluster.md",
     "docs/connectors/README.md",
     "docs/connectors/kafka-hosted.md",
     "docs/connectors/kafka-records.md",
@@ -33,10 +34,17 @@ PAGES = [
     "docs/how-to/tune.md",
     "docs/how-to/watch.md",
     "docs/ml/offline.md",
+    "docs/operators/calls.md",
     "docs/operators/collections.md",
     "docs/operators/file-formats.md",
+    "docs/operators/files.md",
+    "docs/operators/output.md",
+    "docs/operators/pushes.md",
     "docs/operators/requests.md",
+    "docs/operators/sources.md",
     "docs/operators/windows.md",
+    "docs/state.md",
+    "docs/store.md",
 ]
 
 build = runpy.run_path(str(PACKAGE / "examples/payments.py"))["build"]
