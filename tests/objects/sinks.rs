@@ -5,9 +5,11 @@ use std::time::Duration;
 use millpond::files::FileStore;
 use millpond::objects::{ObjectFiles, ObjectSink};
 use millpond::prelude::*;
+use millpond::sink::{Cursor, Records, Sink, SinkStart};
 use millpond::source::channel;
 use millpond_chaos::broker::unique_name;
 use millpond_chaos::{HdfsCluster, LIMIT, Link, S3Server, wait_until};
+use millpond_connector::cluster::Task;
 use millpond_testkit::conformance::sink::{self, SinkHarness};
 use tempfile::TempDir;
 
@@ -57,6 +59,37 @@ fn a_batch_that_died_is_seen_once_on_the_other_stores() {
     for files in [gcs(), azure(), hdfs()] {
         let mut harness = Objects { files, place: TempDir::new().unwrap() };
         sink::a_batch_that_died_is_written_again_and_seen_once(&mut harness);
+    }
+}
+
+#[test]
+fn the_copies_of_writers_that_were_killed_or_overtaken_do_not_stay_on_hdfs() {
+    for task in [None, Some(Task { application: "copies".into(), number: 0, count: 1 })] {
+        let mut harness = Objects { files: hdfs(), place: TempDir::new().unwrap() };
+        let suffix = if task.is_some() { "-task-0" } else { "" };
+        let name = format!("batches-0000000001000-00000-to-0000000001000-00000{suffix}.txt");
+        for writer in [1, 3] {
+            let _ = harness.files.write_once(format!(".{name}.tmp.{writer}").as_ref(), b"a\n").unwrap();
+        }
+        let start = SinkStart {
+            name: "out".into(),
+            application: "copies".into(),
+            deployment: [7; 16],
+            run: [1; 16],
+            epoch: task.is_some().into(),
+            remembered: Vec::new(),
+            directory: harness.directory(),
+            shared: Default::default(),
+            buffer_bytes: 1 << 20,
+        };
+        let (mut sink, mut records, batch) = (harness.open(), Records::new(), BatchTime::from_ms(1000));
+        task.iter().for_each(|task| sink.join(task));
+        sink.read_cursor(&start).and_then(|_| sink.fence(&start)).unwrap();
+        records.push(None, Some(b"a"));
+        sink.begin(batch, &[]).and_then(|()| sink.write(batch, records)).unwrap();
+        let cursor = Cursor { deployment: start.deployment, run: start.run, batch, plans: 1, digest: 1, records: 1 };
+        sink.prepare(&cursor).and_then(|()| sink.commit()).unwrap();
+        assert_eq!(harness.visible(), [b"a"]);
     }
 }
 

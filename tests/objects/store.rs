@@ -1,6 +1,7 @@
 //! A process whose log and checkpoints are in a store, and which loses its disk.
 
 use millpond::ErrorKind;
+use millpond::files::FileStore;
 use millpond::objects::ObjectSink;
 use millpond::prelude::*;
 use millpond::source::channel;
@@ -46,6 +47,7 @@ fn a_process_with_an_empty_disk_continues_and_fences_the_former_one() {
             assert_eq!(ended, if life == 2 { Ok(true) } else { Err(ErrorKind::TakenOver) });
         }
         process.0.stop_gracefully().unwrap();
-        assert_eq!(lines_of(&out), Vec::from_iter((1..=12).map(|sum| sum.to_string().into_bytes())));
+        let sums = Vec::from_iter((1..=12).map(|sum| sum.to_string().into_bytes()));
+        assert_eq!(lines_of(&out), sums, "in {:?}", out.list(&mut |_| false));
     }
 }

@@ -22,6 +22,8 @@ use crate::urls::without_secrets;
 const SIZE_LIMIT_BYTES: usize = 1 << 30;
 /// A store may refuse a new object because another request for it is under way, although none succeeds.
 const PUT_TRIES: u32 = 5;
+/// Maximum number of hidden copies of one object that are deleted on HDFS.
+const COPIES_LIMIT: u32 = 8;
 
 /// The objects below a prefix of an object store, or the files below a directory on HDFS.
 ///
@@ -133,6 +135,29 @@ impl ObjectFiles {
         }
         reader.read_to_end(&mut bytes).map_err(|error| Error::new(ErrorKind::Retry, what).with_source(error))?;
         Ok(Some(bytes))
+    }
+
+    /// Finishes an object that is never deleted, and that all its writers give the same content.
+    ///
+    /// On HDFS, a writer renames a hidden copy. It leaves that behind if it is killed or comes second, so the copies are deleted here.
+    pub(crate) fn finish_alone(&self, name: &str, writer: Box<dyn FileWriter>) -> Result<Finished> {
+        let exists = |name: &str| self.open(name.as_ref(), 0..0).map(|found| found.is_some());
+        let finished = match writer.finish() {
+            outcome if !self.url.starts_with("hdfs://") => return outcome,
+            // The first writer has deleted the copy of this one.
+            Err(_) if exists(name).unwrap_or(false) => Finished::Exists,
+            outcome => outcome?,
+        };
+        for copy in (1..=COPIES_LIMIT).map(|number| format!(".{name}.tmp.{number}")) {
+            // Another writer may delete it at the same time.
+            if exists(&copy)?
+                && let Err(error) = self.delete(copy.as_ref())
+                && exists(&copy)?
+            {
+                return Err(error);
+            }
+        }
+        Ok(finished)
     }
 
     /// Writes an object, also if it exists.

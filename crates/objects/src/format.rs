@@ -8,11 +8,9 @@ use std::path::Path;
 #[cfg(feature = "parquet")]
 use std::sync::Arc;
 
-use millpond_connector::Result;
-use millpond_connector::files::{FileStore, FileWriter};
+use millpond_connector::files::{FileStore, FileWriter, Finished};
 use millpond_connector::sink::{Cursor, Records, SinkStart};
-#[cfg(feature = "parquet")]
-use millpond_connector::{Error, ErrorKind};
+use millpond_connector::{Error, ErrorKind, Result};
 use millpond_local::{CsvOptions, FileFormat, csv_header};
 use millpond_wal::durable::failed;
 
@@ -138,12 +136,27 @@ impl Format {
         }
     }
 
-    /// Writes the content of files from the local disk as an object. Returns its [size](Format::size).
-    pub(crate) fn write(
+    /// Writes parts as an object, unless another attempt has. The name contains the times of their batches.
+    pub(crate) fn ship(
         &self,
-        files: &mut dyn Iterator<Item = Result<Vec<u8>>>,
-        object: &mut dyn FileWriter,
-    ) -> Result<Size> {
+        parts: &mut dyn Iterator<Item = Result<Vec<u8>>>,
+        files: &ObjectFiles,
+        name: &str,
+    ) -> Result<()> {
+        let mut writer = files.create(name.as_ref())?;
+        let size = self.write(parts, &mut *writer)?;
+        if files.finish_alone(name, writer)? == Finished::Exists
+            && let Some(found) = self.size(files, name.as_ref())?.filter(|found| *found != size)
+        {
+            let root = files.root().display();
+            let what = format!("{root}/{name} exists with {found} instead of {size}: another program has written it");
+            return Err(Error::new(ErrorKind::Restore, what));
+        }
+        Ok(())
+    }
+
+    /// Returns the [size](Format::size) of what it has written.
+    fn write(&self, files: &mut dyn Iterator<Item = Result<Vec<u8>>>, object: &mut dyn FileWriter) -> Result<Size> {
         match self {
             #[cfg(feature = "parquet")]
             Format::Parquet(_) => crate::parquet::write(files, object).map(Size::Rows),
@@ -163,7 +176,7 @@ impl Format {
     }
 
     /// Returns the size of an object; `None` if it does not exist.
-    pub(crate) fn size(&self, files: &ObjectFiles, object: &Path) -> Result<Option<Size>> {
+    fn size(&self, files: &ObjectFiles, object: &Path) -> Result<Option<Size>> {
         let Some(reader) = files.open(object, 0..0)? else { return Ok(None) };
         let size = reader.version()?.size;
         match self {
@@ -178,7 +191,7 @@ impl Format {
 
 /// The size of an object, by which two attempts to write it can be compared.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Size {
+enum Size {
     Bytes(u64),
     /// Another version of the library may need other bytes for the same rows.
     #[cfg(feature = "parquet")]

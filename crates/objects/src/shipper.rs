@@ -7,12 +7,12 @@ use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 
 use millpond_connector::Backoff;
-use millpond_connector::files::{FileStore, Finished};
+use millpond_connector::files::FileStore;
 use millpond_connector::sink::SinkStart;
 use millpond_connector::{BatchTime, Error, ErrorKind, Result};
 
 use crate::files::ObjectFiles;
-use crate::format::{Format, Size};
+use crate::format::Format;
 use crate::outbox::{Outbox, Shipment, Waiting};
 
 /// Time between two looks at what waits.
@@ -267,31 +267,12 @@ impl Work {
             if let Some(table) = self.format.table() {
                 table.append(batch_ms(shipment.files.first())?..=batch_ms(shipment.files.last())?, &mut files)?;
             } else {
-                let mut writer = self.files.create(Path::new(&shipment.object))?;
-                let size = self.format.write(&mut files, &mut *writer)?;
-                if writer.finish()? == Finished::Exists {
-                    self.check(shipment, size)?;
-                }
+                self.format.ship(&mut files, &self.files, &shipment.object)?;
             }
             fail::fail_point!(crate::failpoint::OBJECT_WRITTEN);
             tracing::debug!(object = shipment.object, "written");
         }
         self.outbox.shipped(shipment)
-    }
-
-    /// The name contains the times of the batches, so the object is that of an earlier attempt.
-    fn check(&self, shipment: &Shipment, size: Size) -> Result<()> {
-        match self.format.size(&self.files, Path::new(&shipment.object))? {
-            Some(found) if found != size => Err(Error::new(
-                ErrorKind::Restore,
-                format!(
-                    "{}/{} exists with {found} instead of {size}: another program has written it",
-                    self.files.root().display(),
-                    shipment.object,
-                ),
-            )),
-            _ => Ok(()),
-        }
     }
 }
 

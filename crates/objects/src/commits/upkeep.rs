@@ -2,9 +2,9 @@
 //!
 //! All of it follows from a committed entry. A process that was replaced therefore does only what its successor would do.
 
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 
-use millpond_connector::files::{FileStore, Finished};
+use millpond_connector::files::FileStore;
 use millpond_connector::{Error, ErrorKind, Result};
 
 use super::Target;
@@ -38,17 +38,8 @@ fn ship(Target { files, log, format, task }: &Target, parts: &[Part]) -> Result<
     };
     if let Some(table) = format.table() {
         table.append(first.batches_ms.0..=last.batches_ms.1, &mut parts.iter().map(content))?;
-        fail::fail_point!(crate::failpoint::OBJECT_WRITTEN);
-        return Ok(());
-    }
-    let mut writer = files.create(Path::new(&name))?;
-    let size = format.write(&mut parts.iter().map(content), &mut *writer)?;
-    if writer.finish()? == Finished::Exists
-        && let Some(found) = format.size(files, Path::new(&name))?.filter(|found| *found != size)
-    {
-        let root = files.root().display();
-        let what = format!("{root}/{name} exists with {found} instead of {size}: another program has written it");
-        return Err(Error::new(ErrorKind::Restore, what));
+    } else {
+        format.ship(&mut parts.iter().map(content), files, &name)?;
     }
     fail::fail_point!(crate::failpoint::OBJECT_WRITTEN);
     Ok(())
