@@ -282,6 +282,23 @@ fn a_process_is_ready_once_it_can_write_to_the_store_of_the_others_and_all_tasks
 }
 
 #[test]
+fn a_version_that_does_not_fit_the_state_is_handed_no_task() {
+    let mut sums = Sums::new();
+    sums.round("one", "more");
+    let old = sums.start("one", "more");
+    old.await_tasks(2, LIMIT).expect("it runs");
+    let (tasks, unfit) = (old.tasks(), sums.start("two", "less"));
+    until("the reason", || unfit.await_ready(Duration::ZERO).expect_err("unfit").to_string().contains("lines-seen"));
+    (0..30).for_each(|_| sums.add(&[0, 1]));
+    assert!(tasks.values().all(|task| matches!(task.await_termination_for(Duration::ZERO), Ok(false))));
+    unfit.stop().expect("it stops");
+    let fit = sums.run(sums.builder("two", "less").removed("lines-seen"), "less");
+    fit.await_tasks(1, LIMIT).expect("it gets a task");
+    sums.add(&[0, 1]);
+    [fit, old].iter().for_each(|process| process.stop().expect("it stops"));
+}
+
+#[test]
 fn the_last_upload_is_not_throttled() {
     let mut sums = Sums::new();
     let builder = sums.builder("one", "1").checkpoint_interval(milliseconds(100)).upload_bytes_per_second(1024);

@@ -251,7 +251,7 @@ impl Builder<InCluster> {
             {
                 return Err(Error::configuration(format!(
                     "rescale_from(\"{application}\", ..): this application needs another id than that one, and 2 to {shards} tasks, unless both have one. \
-                     That one has 1 to {shards}"
+                     That one has 1 to {shards}. One process can run all tasks"
                 )));
             }
             resources.predecessor = Some(Arc::new(Predecessor::new(&application, before, savepoint)));

@@ -157,6 +157,13 @@ impl RunningCluster {
     }
 }
 
+/// Returns whether a standby may offer itself for a task. An owner of another version that stays keeps it until this program fits.
+pub(super) fn may_succeed(state: &State, task: u32, version: &str) -> bool {
+    matches!(state.fits, Some(Ok(())))
+        || runs_task(state)
+        || state.roster.owner(task).is_none_or(|owner| owner.is_leaving || owner.version == version)
+}
+
 fn runs_task(state: &State) -> bool {
     state.slots.values().any(|slot| slot.control.lock().has_offsets)
 }

@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use super::open::Tasks;
 use super::placement::End;
+use super::ready::may_succeed;
 use super::running::Shared;
 use super::verdict::{self, Circumstances};
 use crate::engine::context::exit::stop_at_exit;
@@ -47,6 +48,8 @@ pub(super) fn run(
                 let path = tasks.directory(task);
                 let _lock = Directory::lock(&path)?;
                 fetched = joining.bring_up_to_date(&path)?.newest_checkpoint();
+            }
+            if may_succeed(&shared.lock(), task, &shared.links.version) {
                 control.report(Goal::StandBy);
             }
             let limit = tasks.runtime.before_wait(STANDBY_STEP, || control.goal() != Goal::StandBy);
