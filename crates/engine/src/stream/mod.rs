@@ -40,6 +40,7 @@ mod steps;
 mod table;
 mod table_load;
 mod target;
+mod transform;
 mod update;
 mod updates;
 mod upstream;
