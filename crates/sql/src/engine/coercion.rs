@@ -12,8 +12,8 @@ use datafusion::error::Result;
 use datafusion::functions::string::expr_fn::lower;
 use datafusion::logical_expr::expr::{InSubquery, SetComparison};
 use datafusion::logical_expr::{
-    BinaryExpr, Cast, Expr, ExprSchemable, LogicalPlan, LogicalPlanBuilder, Operator, TryCast, Union, cast, lit,
-    try_cast,
+    BinaryExpr, Cast, Expr, ExprSchemable, LogicalPlan, LogicalPlanBuilder, Operator, TryCast, Union,
+    WindowFunctionDefinition, cast, lit, try_cast,
 };
 use datafusion::optimizer::AnalyzerRule;
 use datafusion::optimizer::analyzer::type_coercion::TypeCoercionRewriter;
@@ -21,7 +21,7 @@ use datafusion::optimizer::analyzer::type_coercion::TypeCoercionRewriter;
 use super::calls::Call;
 use super::functions::{aggregate, exact_cast, function, kept_regex};
 use super::scope::{self, Scope, text_of};
-use super::{Dialect, frames, keys, numbers, times, types};
+use super::{Dialect, extremes, frames, keys, numbers, times, types};
 
 #[derive(Debug)]
 pub(super) struct ChooseTypes(pub(super) Dialect);
@@ -242,10 +242,14 @@ impl Chooser {
                 if let ("first_value" | "last_value", Some(filter)) = (call.func.name(), &mut call.params.filter) {
                     **filter = take(filter).is_true();
                 }
+                extremes::replace(&mut call.func, &call.params.args, scope);
                 aggregate(call.func.name(), &mut call.params.args, call.params.filter.as_deref(), scope, self.dialect)?
             }
             Expr::WindowFunction(call) => {
                 frames::check(call, scope)?;
+                if let WindowFunctionDefinition::AggregateUDF(function) = &mut call.fun {
+                    extremes::replace(function, &call.params.args, scope);
+                }
                 aggregate(call.fun.name(), &mut call.params.args, call.params.filter.as_deref(), scope, self.dialect)?
             }
             _ => {}

@@ -5,14 +5,17 @@ use std::ops::ControlFlow;
 use datafusion::common::plan_err;
 use datafusion::error::{DataFusionError, Result};
 use datafusion::sql::sqlparser::ast::{
-    BinaryOperator, Expr, Fetch, LimitClause, Query, Statement, Value, ValueWithSpan, VisitMut, VisitorMut,
+    AccessExpr, BinaryOperator, CastKind, DataType, Expr, Fetch, Function, FunctionArguments, LimitClause, Query,
+    Statement, Value, ValueWithSpan, VisitMut, VisitorMut,
 };
 
 use super::clauses::Clauses;
-use super::syntax::take;
+use super::column_lists::ColumnLists;
+use super::syntax::{arguments, take};
 
 pub(super) fn mend(statement: &mut Statement) -> Result<()> {
     statement.visit(&mut Clauses::default()).break_value().map_or(Ok(()), Err)?;
+    let _ = statement.visit(&mut ColumnLists);
     statement.visit(&mut Standard).break_value().map_or(Ok(()), Err)
 }
 
@@ -48,9 +51,40 @@ impl VisitorMut for Standard {
             Expr::UnaryOp { expr, .. } if matches!(**expr, Expr::Interval(_)) => {
                 **expr = Expr::Nested(Box::new(take(expr)))
             }
+            // DataFusion takes `items[1].price` only with the name as a text.
+            Expr::CompoundFieldAccess { root, access_chain } => {
+                let is_name = matches!(**root, Expr::Identifier(_) | Expr::CompoundIdentifier(_));
+                for step in access_chain.iter_mut().skip_while(|step| is_name && matches!(step, AccessExpr::Dot(_))) {
+                    if let AccessExpr::Dot(Expr::Identifier(name)) = step {
+                        *step = AccessExpr::Dot(Expr::value(Value::SingleQuotedString(name.value.clone())));
+                    }
+                }
+            }
+            Expr::Function(call) => as_operator(call).into_iter().for_each(|operator| *expression = operator),
             _ => regroup(expression),
         }
         ControlFlow::Continue(())
+    }
+}
+
+/// Returns `mod(a, b)` as `a % b`, and `date(a)` as a cast.
+fn as_operator(call: &mut Function) -> Option<Expr> {
+    let Function { name, args: FunctionArguments::List(list), filter: None, over: None, .. } = call else {
+        return None;
+    };
+    let nested = |value: &mut Expr| Box::new(Expr::Nested(Box::new(take(value))));
+    match (&*name.to_string().to_lowercase(), list.args.len(), &mut Vec::from_iter(arguments(list))[..]) {
+        ("mod", 2, [left, right]) => {
+            Some(Expr::BinaryOp { left: nested(left), op: BinaryOperator::Modulo, right: nested(right) })
+        }
+        ("date", 1, [time]) => Some(Expr::Cast {
+            kind: CastKind::Cast,
+            expr: nested(time),
+            data_type: DataType::Date,
+            array: false,
+            format: None,
+        }),
+        _ => None,
     }
 }
 

@@ -11,9 +11,11 @@ mod calls;
 pub(crate) mod checks;
 mod clauses;
 mod coercion;
+mod column_lists;
 mod correlated;
 mod decimal;
 mod dialect;
+mod extremes;
 mod fractions;
 mod frames;
 mod functions;
@@ -130,7 +132,7 @@ pub(crate) fn session(config: SessionConfig, environment: Arc<RuntimeEnv>) -> Se
         }
         state = state
             .with_type_planner(Arc::new(syntax::Planner))
-            .with_relation_planners(vec![Arc::new(uniqueness::Enclosed)])
+            .with_relation_planners(vec![Arc::new(column_lists::ColumnLists), Arc::new(uniqueness::Enclosed)])
             .with_analyzer_rules(analyzer)
             .with_analyzer_rule(Arc::new(frames::OwnFrames))
             .with_optimizer_rules(optimizer::rules());
@@ -215,6 +217,9 @@ fn convert(kind: ErrorKind, error: &DataFusionError) -> Error {
             }
             other => other.to_string(),
         },
+        DataFusionError::NotImplemented(what) if what.contains("expression OuterReferenceColumn") => {
+            "a column of another table cannot be used here. Write `unnest(…)` after `select`, or use a join".into()
+        }
         other => other.strip_backtrace(),
     };
     Error::new(kind, message)

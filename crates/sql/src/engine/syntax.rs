@@ -86,7 +86,7 @@ fn texts(expression: &mut ast::Expr) -> Vec<&mut ast::Expr> {
     }
 }
 
-fn arguments(list: &mut ast::FunctionArgumentList) -> impl Iterator<Item = &mut ast::Expr> {
+pub(super) fn arguments(list: &mut ast::FunctionArgumentList) -> impl Iterator<Item = &mut ast::Expr> {
     list.args.iter_mut().filter_map(|argument| match argument {
         ast::FunctionArg::Unnamed(ast::FunctionArgExpr::Expr(value)) => Some(value),
         _ => None,

@@ -207,3 +207,37 @@ fn a_constant_in_a_tuple_a_list_or_a_struct_equals_its_decimal() {
         where {p: [price]} = {p: [9.5]} => 1100",
     );
 }
+
+#[test]
+fn a_list_of_names_renames_the_columns_by_position() {
+    check(
+        r#"select a from (select refund as "Cents", cents from batch) t(a, b) => 0 100 4000
+        with t(a, b) as (select refund as "Cents", cents from batch) select a from t => 0 100 4000
+        with t as (select refund as "batch.x" from batch) select a from t u(a) => 0 100 4000
+        select a from (select cast(cents as int) from batch) t(a) => 1100 1200 1300
+        select b from (select l.cents, r.cents from batch l join batch r on l.cents + 200 = r.cents) t(a, b) => 1300
+        select a from batch t(a) => ! 9 columns and 1 names"#,
+    );
+}
+
+#[test]
+fn for_min_and_max_a_null_in_a_struct_is_above_all_values() {
+    check(
+        "max({a: tip, b: -price}).b => -2.5
+        min({a: tip, b: price}).b => 9.5
+        select max({a: tip, b: -price}).b from batch group by shop => -100 -2.5
+        (min({a: tip, b: -price}) over (order by cents rows 1 preceding)).b => -100 -9.5 -9.5
+        (min([{a: tip, b: price}]) over (order by cents))[1].b => 9.5 9.5 9.5
+        select max({a: tip}).a from batch where cents = 0 => -",
+    );
+}
+
+#[test]
+fn other_databases_spellings_work_or_name_their_replacement() {
+    check(
+        "2 * mod(cents + 1, 6 + 1) => 12 4 8
+        max(date(sold at time zone 'Europe/Berlin')) => 2026-03-02
+        select t.items[1].p from (select [{p: cents}] items from batch) t => 1100 1200 1300
+        select x from (select [cents] items from batch) t, unnest(items) u(x) => ! after `select`",
+    );
+}
