@@ -8,7 +8,6 @@ pub(crate) mod note;
 mod row;
 
 use std::any::type_name;
-use std::collections::BTreeMap;
 use std::ops::Range;
 
 use millpond_connector::json::Written;
@@ -16,6 +15,7 @@ use millpond_connector::sink::{Encode, Records, ValueOnly};
 use millpond_connector::walk::{About, Group, Kind, Label, Mismatch, Outcome, Scalar, Visit, names, walk};
 use millpond_connector::{Error, ErrorKind, Result};
 use serde::Serialize;
+use serde_json::Number;
 
 use crate::values::hex;
 use note::{layout, mark};
@@ -115,6 +115,10 @@ fn put_json(
 
 /// Appends text, with a backslash before what has a meaning in the format.
 pub(crate) fn escape(text: &str, out: &mut Vec<u8>) -> Outcome<()> {
+    if text.bytes().all(|byte| byte >= b' ' && byte != b'\\') {
+        out.extend_from_slice(text.as_bytes());
+        return Ok(());
+    }
     for &byte in text.as_bytes() {
         match byte {
             b'\\' => out.extend_from_slice(b"\\\\"),
@@ -148,10 +152,42 @@ enum Parts {
 /// The entries of a map become columns in the order of their names. Rows with the same columns are written together, and each
 /// `HashMap` has an order of its own.
 struct Entries {
-    name: String,
+    names: Names,
     unsorted: Row,
-    /// Where `unsorted` has the text and the marks of each column.
-    columns: BTreeMap<String, [Range<usize>; 2]>,
+    /// Where `names` has the name of each column, and where `unsorted` has its text and its marks.
+    columns: Vec<[Range<usize>; 3]>,
+}
+
+/// The keys of a map, one after the other.
+struct Names(String);
+
+impl Visit for Names {
+    fn scalar(&mut self, key: Scalar<'_>, _: About) -> Outcome<()> {
+        let number = match key {
+            Scalar::Text(name) if !name.contains('\0') => {
+                self.0.push_str(name);
+                return Ok(());
+            }
+            Scalar::Unsigned(number) => Number::from_u128(number),
+            Scalar::Negative(number) => Number::from_i128(number),
+            Scalar::F32(number) => Number::from_f64(number.into()),
+            Scalar::F64(number) => Number::from_f64(number),
+            _ => None,
+        };
+        number.map(|number| self.0.push_str(&number.to_string())).ok_or_else(no_name)
+    }
+
+    fn open(&mut self, _: Group, _: About) -> Outcome<()> {
+        Err(no_name())
+    }
+
+    fn part<T: Serialize + ?Sized>(&mut self, _: Label, _: &T) -> Outcome<()> {
+        Err(no_name())
+    }
+}
+
+fn no_name() -> Mismatch {
+    Mismatch::new("the keys of a map must be names of columns")
 }
 
 impl Parts {
@@ -164,11 +200,17 @@ impl Parts {
             }
             Parts::Elements(_) => b')',
             Parts::Entries(entries) => {
-                for (name, [text, marks]) in entries.columns {
-                    row.mark(entries.unsorted.marks[marks].iter().map(|[.., letter]| *letter));
-                    row.column(Some(&name)).extend_from_slice(&entries.unsorted.values[text]);
+                let Entries { names, unsorted, mut columns } = *entries;
+                let name_of = |[name, ..]: &[Range<usize>; 3]| &names.0[name.clone()];
+                // Of entries with the same name, the last one counts.
+                columns.reverse();
+                columns.sort_by_key(name_of);
+                columns.dedup_by_key(|column| name_of(column));
+                for [name, text, marks] in columns {
+                    row.mark(unsorted.marks[marks].iter().map(|[.., letter]| *letter));
+                    row.column(Some(&names.0[name])).extend_from_slice(&unsorted.values[text]);
                 }
-                entries.unsorted.keep();
+                unsorted.keep();
                 b'}'
             }
             _ => b'}',
@@ -236,9 +278,9 @@ impl Visit for Column<'_> {
             }
             (Group::Record(_), false) => Parts::Fields,
             (Group::Map, false) => Parts::Entries(Box::new(Entries {
-                name: String::new(),
+                names: Names(String::with_capacity(128)),
                 unsorted: Row::reused(self.row.is_json),
-                columns: BTreeMap::new(),
+                columns: Vec::new(),
             })),
             _ => Parts::Nested,
         };
@@ -258,16 +300,15 @@ impl Visit for Column<'_> {
                 *rest = rest.and_then(|rest| rest.strip_prefix(&[type_name::<T>()]));
                 put(self.row, None, value)?;
             }
-            (Parts::Entries(entries), Label::Key { .. }) => entries.name = name_of(Written::of(value))?,
+            (Parts::Entries(entries), Label::Key { .. }) => walk(value, &mut entries.names)?,
             (Parts::Entries(entries), _) => {
                 let all = &mut entries.unsorted;
                 // A first column has no tab before it.
                 all.names.clear();
                 let (text, marks) = (all.values.len(), all.marks.len());
-                put(all, Some(&entries.name), value)?;
-                entries
-                    .columns
-                    .insert(std::mem::take(&mut entries.name), [text..all.values.len(), marks..all.marks.len()]);
+                let name = entries.columns.last().map_or(0, |[name, ..]| name.end)..entries.names.0.len();
+                put(all, Some(&entries.names.0[name.clone()]), value)?;
+                entries.columns.push([name, text..all.values.len(), marks..all.marks.len()]);
             }
             _ => {}
         }
@@ -279,14 +320,6 @@ impl Visit for Column<'_> {
             self.row.skipped.extend([layout::SKIPPED].into_iter().chain(field.bytes()));
         }
         Ok(())
-    }
-}
-
-fn name_of(key: Result<Written>) -> Outcome<String> {
-    match key.map(|key| serde_json::from_slice(&key.text)) {
-        Ok(Ok(serde_json::Value::String(name))) if !name.contains('\0') => Ok(name),
-        Ok(Ok(serde_json::Value::Number(number))) => Ok(number.to_string()),
-        _ => Err(Mismatch::new("the keys of a map must be names of columns")),
     }
 }
 

@@ -39,6 +39,18 @@ fn fields_are_columns_and_tuples_are_columns_without_names() {
 }
 
 #[test]
+fn of_two_entries_with_one_name_the_last_counts() {
+    #[derive(Serialize)]
+    struct Extended {
+        b: u8,
+        #[serde(flatten)]
+        more: HashMap<char, u8>,
+    }
+    is(Extended { b: 1, more: [('c', 2), ('b', 3), ('a', 4)].into() }, "a,b,c,", "4\t3\t2");
+    is(HashMap::from([(-7, 1), (10, 2)]), "-7,10,", "1\t2");
+}
+
+#[test]
 fn each_type_has_a_form_that_postgres_reads() {
     #[derive(Serialize)]
     enum Kind {
