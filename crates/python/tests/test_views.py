@@ -275,3 +275,21 @@ def test_a_view_keeps_each_table_in_its_role(pond, query, before):
         test.tick()
     test.build = program(*before.replace("a", "c"), names="cb")
     assert test.tick().doubts() == []
+
+
+@pytest.mark.parametrize("outer", ["price", "sum(price)", "distinct price"])
+def test_a_union_cannot_give_a_branch_the_table_of_its_neighbour(pond, outer):
+    query = f"select {outer} from (select price from x union all select -price from y union all select price from z)"
+
+    def program(roles):
+        def build(app):
+            tables = {name: app.table(name, mp.Channel(), Order) for name in "ab"}
+            inputs = {role: tables[name] for role, name in zip("xyz", roles, strict=True)}
+            app.sql("v", query, **inputs).weighted().sink("out", mp.FileSink("out"))
+
+        return build
+
+    test = pond(program("aab"), edition=2)
+    test.tick().stop_gracefully().build = program("abb")
+    with pytest.raises(mp.ConfigurationError, match="replaced_table"):
+        test.tick()

@@ -118,15 +118,13 @@ impl Fingerprint {
     /// Returns the tables that a part reads itself, in the order of its inputs.
     pub(super) fn inputs_of(&self, name: &str) -> Vec<&str> {
         let parts = |name: &str| Some(self.0.get(name)?.rsplit_once(" of ")?.1.split(", "));
-        // `beginning_with` repeats the first input.
-        let mut inputs = Vec::from_iter(parts(name).into_iter().flatten());
-        inputs.dedup();
-        let mut tables = Vec::new();
-        for part in inputs {
-            tables.extend(parts(&format!("{part}.out")).unwrap_or_else(|| part.split(", ")));
+        let (inputs, mut tables) = (Vec::from_iter(parts(name).into_iter().flatten()), Vec::new());
+        for (at, part) in inputs.iter().enumerate() {
+            // `beginning_with` repeats the first input. In a cluster, that is the gather of all.
+            let count = if at == 0 && inputs.get(1) == Some(part) { 1 } else { usize::MAX };
+            tables.extend(parts(&format!("{part}.out")).unwrap_or_else(|| part.split(", ")).take(count));
         }
         tables.retain(|part| self.kind_of(part) == Some(TABLE));
-        tables.dedup();
         tables
     }
 
@@ -241,6 +239,15 @@ mod tests {
             assert_eq!(of("kafka source topics c").difference(&earlier).len(), 1);
         }
         assert_eq!(of("kafka source").difference(&of("receiver source topics a")).len(), 1);
+    }
+
+    #[test]
+    fn a_total_has_the_same_inputs_behind_a_gather() {
+        let tables = [("a", "as_table of in"), ("b", "as_table of in")];
+        let totals = [("alone", "sum of a, a, a, b"), ("shared", "sum of all, all"), ("all.out", "sink of a, a, b")];
+        let program =
+            Fingerprint(tables.iter().chain(&totals).map(|&(name, what)| (name.into(), what.into())).collect());
+        assert_eq!(["alone", "shared"].map(|name| program.inputs_of(name)), [["a", "a", "a", "b"]; 2]);
     }
 
     #[test]
