@@ -94,7 +94,7 @@ SOURCES = ["json", "csv", "kafka", "avro", "protobuf", "json-schema", "postgres"
 def in_columns(sink, row):
     """Returns the documented forms of a row in Parquet, Delta and Iceberg."""
     forms = {"span": row.span // timedelta(microseconds=1), "uid": str(row.uid), "status": row.status.value}
-    forms |= {"level": row.level.name, "tags": sorted(row.tags), "stock": list(row.stock.items()), "line": vars(row.line)}
+    forms |= {"level": row.level.value, "tags": sorted(row.tags), "stock": list(row.stock.items()), "line": vars(row.line)}
     return vars(row) | forms | ({"clock": row.clock.isoformat()} if sink == "delta" else {})
 
 
@@ -155,7 +155,7 @@ def run(name, brokers, url, postgres, catalog):
         back = app.source(f"from-{way}", source, CsvRow if way == "csv" else Row)
         back = back.flat_map(lambda change: [change.row] if change.row else []) if way == "postgres" else back
         back.map(verdict).sink(f"back-{way}", mp.FileSink(f"back-{way}"))
-    rows.sink("parquet", mp.ParquetSink("parquet", Row, object_interval=0.2))
-    rows.sink("delta", mp.DeltaSink("delta", Row, commit_interval=0.2))
-    rows.sink("iceberg", mp.IcebergSink(catalog, "shop.typed", Row, commit_interval=0.2))
+    rows.sink("parquet", mp.ParquetSink("parquet", Row, column_types={"level": "int32"}, object_interval=0.2))
+    rows.sink("delta", mp.DeltaSink("delta", Row, column_types={"level": "int32"}, commit_interval=0.2))
+    rows.sink("iceberg", mp.IcebergSink(catalog, "shop.typed", Row, column_types={"level": "int32"}, commit_interval=0.2))
     app.run()

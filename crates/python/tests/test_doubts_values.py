@@ -246,6 +246,17 @@ def test_a_column_of_integers_takes_the_value_of_an_int_enum(edition, rig):
     assert rig.writes(target, {"v": Level.HIGH, "more": [Level.LOW]})(edition=edition) == ([], {"v": 20, "more": [10]})
 
 
+def test_enum_column(rig):
+    plain, listed = rig.columns(mp.DeltaSink, {"v": Level | None}), rig.columns(mp.ParquetSink, {"v": list[Level]})
+    assert refused("enum_column", "out:v", rig.writes(plain, {"v": Level.HIGH})) == {"v": "HIGH"}
+    assert refused("enum_column", "out:v", rig.writes(listed, {"v": [Level.LOW]})) == {"v": ["LOW"]}
+    mirrored = rig.columns(mp.DeltaSink, {"k": int, "v": Level}, upsert="k")
+    with refusal("enum_column", "out:v"):
+        rig.writes(mirrored, (1, {"k": 1, "v": Level.LOW}), is_mirror=True)(edition=2)
+    chosen = rig.columns(mp.DeltaSink, {"v": Level}, column_types={"v": "text"})
+    assert rig.writes(chosen, {"v": Level.HIGH})(edition=2) == ([], {"v": "HIGH"})
+
+
 @dataclass
 class Tally:
     k: Status

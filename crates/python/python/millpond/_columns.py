@@ -12,7 +12,7 @@ from decimal import Decimal
 from typing import Any, Literal
 from uuid import UUID
 
-from millpond import _codec, _parse, _rows, _types
+from millpond import _codec, _doubts, _parse, _rows, _types
 from millpond._functions import in_order
 
 Field = tuple[str, str, list[Any]]
@@ -36,6 +36,7 @@ class Columns:
         """The decimals, with the scale of those whose type is not declared. None in a path stands for all values of a list or a dict."""
         self.numbered: list[tuple[str | None, ...]] = []
         """The enums whose columns are integers."""
+        self.doubts: list[_doubts.Deferred] = []
         self._declared, self._outer = dict(declared), [row_type]
         if not (hints := row_type if isinstance(row_type, Mapping) else _public_hints(row_type)):
             raise TypeError(f"row_type must be a class with annotations, or a dict such as {{'id': int}}, but it is {row_type!r}")
@@ -82,6 +83,8 @@ class Columns:
             digits = next((one.max_digits for one in limits if scale is not None and getattr(one, "max_digits", None)), 38)
             self.decimals[path] = scale = _DEFAULT_SCALE if scale is None else scale
             return f"decimal({digits}, {scale})"
+        if isinstance(cls, enum.EnumMeta) and issubclass(cls, int) and not issubclass(cls, enum.Flag):
+            self.doubts.append(("enum_column", "a column gets the names of an IntEnum", ".".join(filter(None, path)), 1))
         if isinstance(cls, enum.EnumMeta) or _codec.is_text_class(cls):
             return "text"
         if getattr(cls, "__module__", "").startswith("pydantic.") and cls.__name__ in _OF_PYDANTIC:

@@ -33,7 +33,8 @@ def add(changes: DStream[tuple[Any, tuple[Any, bool]]], name: str, sink: Sink) -
         return written, None if is_removed else True
 
     records = changes._step("map", record, can_be_split=False)
-    changes._plan.add(Node("sink", {"name": name, "sink": arguments | {"mirror": True}}, records))
+    options = {"name": name, "sink": arguments | {"mirror": True}, "doubts": arguments.get("doubts")}
+    changes._plan.add(Node("sink", options, records))
 
 
 def shown(record: tuple[Any, bool | None], sink: dict[str, Any]) -> tuple[Any, Any]:

@@ -86,4 +86,5 @@ class Stream:
         arguments = sink._arguments
         if arguments["kind"] == "postgres" and node.operator == "table_updates" and not node.arguments.get("with_before"):
             arguments = arguments | {"deletes": True}
-        self._plan.add(Node("sink", {"name": name, "sink": arguments, "has_key": key is not None}, node))
+        options = {"name": name, "sink": arguments, "has_key": key is not None, "doubts": arguments.get("doubts")}
+        self._plan.add(Node("sink", options, node))

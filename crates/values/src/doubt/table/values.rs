@@ -46,4 +46,7 @@ doubts! {
     ENUM_IN_KEY "enum_in_key": Stops,
         "Such a member may be part of the key in a sink, so its value would miss the rows that have its name.",
         python: "Put `.value` or `.name` into the key.";
+    ENUM_COLUMN "enum_column": RefusesStart,
+        "The column of an `IntEnum` in Parquet, Delta or Iceberg gets the names of its members, and not their numbers.",
+        python: "Give the column the type `int64` or `text` in `column_types`.";
 }
