@@ -12,25 +12,38 @@ use super::client::Client;
 use super::process::Process;
 use super::store::Damage;
 use super::threads::Timeline;
-use super::world::World;
+use super::world::{STEP_MS, World};
 
-/// Returns one process, three seconds after its store has begun to refuse writes. Another version is due.
-fn without_uploads(outage_ms: u64) -> Result<World, String> {
+/// Returns one process with two tasks. Another version is due.
+fn before_deployment() -> Result<World, String> {
     let time = Timeline::new(0);
     let mut world = World::new(&time, Shape { processes: 1, tasks: 2, ..Shape::random(&time) });
     world.settle()?;
-    world.healed_ms = time.ms() + outage_ms;
+    world.program.label += 1;
+    Ok(world)
+}
+
+fn refuse_writes(world: &mut World, outage_ms: u64) {
+    world.healed_ms = world.time.ms() + outage_ms;
     world.servers.store.read_only.extend(world.healed_ms);
     world.count_fault("the store refuses writes");
-    world.program.label += 1;
-    world.run(3_000).map(|()| world)
 }
 
 /// A process is stopped while a task rests after a failed handover. It must not report success.
 pub fn stop_after_failed_handover() -> Result<(), String> {
-    let mut world = without_uploads(5_000)?;
+    let mut world = before_deployment()?;
     world.fill();
-    world.wait(|world| world.owner(1).map_or(Ok(()), |_| Err("no handover is tried".into())))?;
+    // The new version is handed a task only after its probe of the store.
+    let new = world.living[1..].to_vec();
+    world.run_to("store: delete", &new, &[])?;
+    world.run_to("store: read", &new, &[])?;
+    // It cannot compute the batches of these three seconds again.
+    refuse_writes(&mut world, 3_000);
+    new[0].link.host.paused.extend(world.healed_ms);
+    world.wait(|world| {
+        world.servers.store.read_only.extend(world.time.ms() + STEP_MS + 1);
+        world.owner(1).map_or(Ok(()), |_| Err("no handover is tried".into()))
+    })?;
     world.processes[0].stop();
     world.settle()?;
     match world.processes[0].exit.get() {
@@ -42,7 +55,9 @@ pub fn stop_after_failed_handover() -> Result<(), String> {
 /// Another version starts from a checkpoint that is only on a disk, which is then lost. One version must be able to compute all
 /// batches after the uploaded checkpoint.
 pub fn new_version_on_lost_disk() -> Result<(), String> {
-    let mut world = without_uploads(12_000)?;
+    let mut world = before_deployment()?;
+    refuse_writes(&mut world, 12_000);
+    world.run(3_000)?;
     let old = world.living.clone();
     old[0].stop();
     world.await_exits(&old)?;

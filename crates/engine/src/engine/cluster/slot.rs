@@ -49,9 +49,8 @@ pub(super) fn run(
                 let _lock = Directory::lock(&path)?;
                 fetched = joining.bring_up_to_date(&path)?.newest_checkpoint();
             }
-            if may_succeed(&shared.lock(), task, &shared.links.version) {
-                control.report(Goal::StandBy);
-            }
+            let offers_itself = may_succeed(&shared.lock(), task, &shared.links.version);
+            control.lock().reached = offers_itself.then_some(Goal::StandBy);
             let limit = tasks.runtime.before_wait(STANDBY_STEP, || control.goal() != Goal::StandBy);
             control.await_other_goal(Goal::StandBy, limit);
         }
