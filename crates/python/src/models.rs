@@ -10,7 +10,7 @@ use pyo3::prelude::*;
 use pyo3::types::{PyBytes, PyDict};
 
 use crate::arguments::{Arguments, unknown};
-use crate::function::{Function, detached, failed, raised};
+use crate::function::{Function, detached, failed, or_fail, raised};
 use crate::gil::{DroppedDetached, attach};
 use crate::graph::Records;
 use crate::{columns, connection};
@@ -85,13 +85,16 @@ impl<'g> Models<'g> {
             }
             Ok(chunk)
         });
-        let with_function = move |call: &columns::Call<'_>| {
-            let (version, function) = current()?;
-            call(&function).map_err(|error| Versioned::<File>::explain(&version, error))
-        };
-        match node.optional::<String>("shape")? {
-            Some(_) => columns::map_batches(records, node, with_function),
-            None => Ok(records.try_map_chunks(move |chunk| with_function(&|function| function.of_chunk(&chunk)))),
+        if node.optional::<String>("shape")?.is_some() {
+            return columns::map_batches(records, node, move |call| {
+                let (version, function) = current()?;
+                call(&function).map_err(|error| Versioned::<File>::explain(&version, error))
+            });
         }
+        Ok(records.try_map_pieces(move |chunk| {
+            let (version, function) = or_fail(current());
+            let explain = move |error| Versioned::<File>::explain(&version, error);
+            function.in_pieces(chunk, None).map(move |piece| piece.map_err(&explain))
+        }))
     }
 }

@@ -200,18 +200,74 @@ def test_an_overloaded_application_stops_gracefully_and_a_changed_one_does_the_r
     assert lines_in(tmp_path / "out")[-1] == "a\t600"
 
 
-@pytest.mark.parametrize("operator", ["fold_state", "reduce_state", "reduce_by_key"])
-def test_a_slow_reduction_of_one_key_gives_signs_of_life_at_which_a_stop_ends_it(operator):
+def without_errors(stream):
+    results, errors = stream.split_errors()
+    errors.sink("errors", mp.FileSink("errors", format="json"))
+    return results
+
+
+def many(words):
+    return words.flat_map(lambda word: [(word, 1)] * 300)
+
+
+def timed(words):
+    return words.event_time("time", lambda _: 1_700_000_000_000, out_of_orderness=0)
+
+
+SLOW = {
+    "fold_state": lambda words, slow: many(words).fold_state("sums", 0, slow),
+    "reduce_state": lambda words, slow: many(words).reduce_state("sums", slow),
+    "reduce_by_key": lambda words, slow: many(words).reduce_by_key(slow),
+    "split reduction": lambda words, slow: without_errors(many(words).reduce_by_key(slow)),
+    "split map": lambda words, slow: without_errors(many(words).map(slow)),
+    "event": lambda words, slow: many(timed(words)).map(slow).into_stream(),
+    "model": lambda words, slow: many(words).map(slow, model=mp.Deploy("model", b"1", int)),
+}
+
+
+@pytest.mark.parametrize("case", SLOW)
+def test_slow_calls_for_one_input_give_signs_of_life_at_which_a_stop_ends_them(case):
     (app, channel, words), calls = application(), []
-    arguments = {"fold_state": ["sums", 0], "reduce_state": ["sums"], "reduce_by_key": []}[operator]
-    pairs = words.flat_map(lambda word: [(word, 1)] * 300)
-    sums = getattr(pairs, operator)(*arguments, lambda total, one: calls.append(time.sleep(0.1)) or total + one)
-    sums.sink("out", mp.FileSink("out"))
+    SLOW[case](words, lambda *_: calls.append(time.sleep(0.1)) or 1).sink("out", mp.FileSink("out"))
     running = app.start()
     channel.push_blocking("a")
     until("a call", lambda: calls)
     running.stop()
     assert len(calls) < 100
+
+
+@pytest.mark.parametrize("count", [0, 1, 17, 5000])
+def test_the_results_of_one_record_keep_their_order_in_pieces(tmp_path, count):
+    def steps(stream):
+        numbers = stream.flat_map(lambda word: range(count)).filter(lambda number: number % 3 != 1)
+        return numbers.flat_map(lambda number: [number, -number]).map(str)
+
+    app, channel, words = application(batch_interval=0.05)
+    without_errors(steps(words)).sink("split", mp.FileSink("split"))
+    steps(timed(words)).into_stream().sink("events", mp.FileSink("events"))
+    with app.start():
+        channel.push_blocking("a")
+        channel.push_blocking("b")
+    expected = [str(sign * number) for number in range(count) if number % 3 != 1 for sign in (1, -1)]
+    assert lines_in(tmp_path / "split") == lines_in(tmp_path / "events") == expected * 2
+
+
+@pytest.mark.parametrize("count", [3, 17, 5000])
+def test_a_failed_reduction_is_split_off_with_all_its_values_and_the_other_keys_go_on(tmp_path, count):
+    def add(total, number):
+        return total + int(number)
+
+    app, channel, words = application(batch_interval=0.05)
+    pairs = words.flat_map(lambda keys: [(key, one) for key in keys for one in [1] * count + [key, 1]])
+    sums, errors = pairs.reduce_by_key(add).map_values(lambda total: total - count - 1).split_errors()
+    sums.sink("out", mp.FileSink("out"))
+    shown = errors.map(lambda failed: f"{failed.record[0]} {len(failed.record[1])} {failed.traceback.splitlines()[1:-1]}")
+    shown.sink("errors", mp.FileSink("errors"))
+    with app.start():
+        channel.push_blocking("a12b345cd6789e")
+    frames = ['  File "test_long_life.py", in add', "    return total + int(number)"]
+    assert sorted(lines_in(tmp_path / "out")) == [f"{key}\t{key}" for key in "123456789"]
+    assert sorted(lines_in(tmp_path / "errors")) == [f"{key} {count + 2} {frames}" for key in "abcde"]
 
 
 @pytest.mark.parametrize("count", [1, 9, 17, 5000])

@@ -22,7 +22,7 @@ InPieces = Callable[[list[Any]], Iterator[list[Any]]]
 
 # The engine gets control back after about this time, or this number of results of `flat_map`.
 _SLICE_SECONDS = 0.005
-# A key with at most this many values is reduced without a look at the clock.
+# This many values of a key or results of a record are processed without a look at the clock.
 _SHORT_GROUP = 16
 _PIECE_RECORDS = 256
 _RULES_WITH_PIECES = 3
@@ -203,22 +203,33 @@ def _step_by_step(steps: Sequence[Step], has_keys: bool) -> InPieces:
 class Reduction(functools.partial[Any]):
     """`functools.reduce` with a function, as the step after `group_by_key`."""
 
-    def ahead_of(self, steps: InPieces, has_keys: bool) -> InPieces:
+    def ahead_of(self, steps: InPieces, has_keys: bool, *, catches: bool = False) -> InPieces:
         """Reduces long groups to one value before the steps get them. Empty pieces give the engine control meanwhile."""
         slices = _slicer()
 
+        def shorten(record: Any, values: list[Any]) -> Iterator[list[Any]]:
+            total = values[0]
+            try:
+                for part in slices(values[1:]):
+                    total = self(part, total)
+                    yield []
+            except Exception as error:
+                raise _RecordFailed(record) from error
+            values[:] = [total]
+
         def run(records: list[Any]) -> Iterator[list[Any]]:
-            for record in records:
+            done = 0
+            for at, record in enumerate(records):
                 if len(values := record[1] if has_keys else record) > _SHORT_GROUP:
-                    total = values[0]
                     try:
-                        for part in slices(values[1:]):
-                            total = self(part, total)
-                            yield []
-                    except Exception as error:
-                        raise _RecordFailed(record) from error
-                    values[:] = [total]
-            yield from steps(records)
+                        yield from shorten(record, values)
+                    except _RecordFailed as failure:
+                        if not catches:
+                            raise
+                        yield from steps(records[done:at])
+                        yield [_caught(failure)]
+                        done = at + 1
+            yield from steps(records[done:])
 
         return run
 
@@ -241,31 +252,69 @@ def fuse_in_pieces(steps: Sequence[Step], *, has_keys: bool, share_objects: bool
     return run
 
 
-def fuse_catching(steps: Sequence[Step]) -> OfList:
-    """Like `fuse`, but a record whose function raises becomes a `Failed` in its place, wherever the list begins and ends."""
-    functions = [step.of_list(has_keys=True) for step in steps]
+def fuse_catching(steps: Sequence[Step]) -> InPieces:
+    """Like `fuse`, but a record whose function raises becomes a `Failed` in its place, wherever the list begins and ends.
 
-    def descend(record: Any, depth: int, results: list[Any]) -> None:
-        if depth == len(functions):
-            results.append(record)
-            return
-        try:
-            parts = functions[depth]([record])
-        except _RecordFailed as failure:
-            # These say nothing about the record, and a replay would not raise them.
-            if not isinstance(failure.__cause__, Exception) or isinstance(failure.__cause__, MemoryError) or _says_later(failure):
-                raise
-            origin = None if _millpond.has_first_rules() else failure.origin
-            results.append(_encodable(_failed(failure.record, failure.__cause__, origin)))
-            return
-        for part in parts:
-            descend(part, depth + 1, results)
+    Empty pieces give the engine control between the results of one record.
+    """
+    functions, slices = [step.of_list(has_keys=True) for step in steps], _slicer()
 
-    def run(records: list[Any]) -> list[Any]:
-        results: list[Any] = []
+    def descend(records: list[Any], first: int, results: list[Any]) -> Iterator[list[Any]]:
+        due = time.perf_counter() + _SLICE_SECONDS
         for record in records:
-            descend(record, 0, results)
-        return results
+            parts, depth = [record], first
+            try:
+                while len(parts) == 1 and depth < len(functions):
+                    parts, depth = functions[depth](parts), depth + 1
+            except _RecordFailed as failure:
+                parts, depth = [_caught(failure)], len(functions)
+            if parts and depth < len(functions):
+                yield from descend(parts, depth, results)
+            else:
+                results += parts
+            if time.perf_counter() > due:
+                yield []
+                due = time.perf_counter() + _SLICE_SECONDS
+
+    def run(records: list[Any]) -> Iterator[list[Any]]:
+        for part in slices(records):
+            results: list[Any] = []
+            yield from descend(part, 0, results)
+            yield results
+
+    if steps and isinstance(steps[0].function, Reduction):
+        return steps[0].function.ahead_of(run, has_keys=True, catches=True)
+    return run
+
+
+def _caught(failure: _RecordFailed) -> Failed:
+    # These say nothing about the record, and a replay would not raise them.
+    if not isinstance(failure.__cause__, Exception) or isinstance(failure.__cause__, MemoryError) or _says_later(failure):
+        raise failure
+    origin = None if _millpond.has_first_rules() else failure.origin
+    return _encodable(_failed(failure.record, failure.__cause__, origin))
+
+
+def fuse_by_record(steps: Sequence[Step], *, has_keys: bool) -> InPieces:
+    """Like `fuse`, but returns a list of results for each record. Empty pieces give the engine control while it has many."""
+    functions, slices = [step.of_list(has_keys) for step in steps], _slicer()
+    ways = [(function, in_slices(function)) for function in functions]
+
+    def run(records: list[Any]) -> Iterator[list[Any]]:
+        for part in slices(records):
+            results = []
+            for record in part:
+                made = [record]
+                for at_once, in_pieces in ways:
+                    if len(made) <= _SHORT_GROUP:
+                        made = at_once(made)
+                        continue
+                    pieces, made = in_pieces(made), []
+                    for piece in pieces:
+                        made += piece
+                        yield []
+                results.append(made)
+            yield results
 
     return run
 

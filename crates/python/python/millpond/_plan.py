@@ -159,12 +159,11 @@ def _fuses_with_input(node: Node, readers: Counter[Node]) -> bool:
 
 def _chain(last: Node, steps: list[_functions.Step]) -> _functions.InPieces:
     if last.step is None:
-        return _functions.in_slices(_functions.fuse_catching(steps + last.checks))
+        return _functions.fuse_catching(steps + last.checks)
     if not last.has_event_time:
         return _functions.fuse_in_pieces(steps, has_keys=last.key_type is None)
-    run = _functions.fuse(steps, has_keys=last.key_type is None)
     # Each result keeps the time of its record.
-    return _functions.in_slices(lambda records: [run([record]) for record in records])
+    return _functions.fuse_by_record(steps, has_keys=last.key_type is None)
 
 
 def reducer(function: Any, operator: str) -> Any:

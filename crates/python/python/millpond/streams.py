@@ -88,9 +88,11 @@ class DStream(Outside[T], Collecting[T], Generic[T]):
         if model is None:
             return self._of(self._step("map", function))
         checked(function, "map")
-        return self._with_model(
-            model, lambda one: _functions.fuse([_functions.Step("map", lambda record: function(one, record), False)])
-        )
+
+        def bind(one: Versioned[Any]) -> _functions.InPieces:
+            return _functions.in_slices(_functions.fuse([_functions.Step("map", lambda record: function(one, record), False)]))
+
+        return self._with_model(model, bind)
 
     def _with_model(self, model: Deploy[Any], bind: Callable[[Versioned[Any]], object], **more: Any) -> DStream[Any]:
         if not isinstance(model, Deploy):
