@@ -1,4 +1,4 @@
-"""Measures what a value would lose as each alternative of a union."""
+"""Measures what a value would lose as a float, or as each alternative of a union."""
 
 import functools
 import typing
@@ -6,7 +6,7 @@ from collections.abc import Iterable, Mapping
 from decimal import Decimal
 from typing import Any
 
-from millpond import _codec, _libraries, _types
+from millpond import _codec, _doubts, _libraries, _types
 
 Known = dict[tuple[int, "Loss"], int]
 _LISTS = (list, tuple, set, frozenset)
@@ -14,6 +14,17 @@ _LISTS = (list, tuple, set, frozenset)
 
 def _size(value: Any) -> int:
     return 1 + sum(map(_size, value.values() if type(value) is dict else value if type(value) in _LISTS else ()))
+
+
+def check_integer(integer: int | Decimal, made: float) -> None:
+    if made != integer:
+        _doubts.raise_("rounded_integer", "a field is a float, which rounds an integer")
+
+
+def as_float(number: float) -> float:
+    if type(number) is int:
+        check_integer(number, float(number))
+    return float(number)
 
 
 def is_rounded(number: Any) -> bool:

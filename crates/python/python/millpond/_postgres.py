@@ -123,7 +123,7 @@ class _Column:
             _doubts.raise_("column_as_duration", f"column {column} counts as microseconds of a timedelta", column)
             return timedelta(microseconds=value)
         if cls is int and self._wanted is float and self._library:
-            _typed.as_float(value)
+            _loss.as_float(value)
         if cls is Decimal and self._wanted is float and value.is_finite():
             _finite(text)
         if cls is _Document and self._wanted is Any and type(value) in _AMBIGUOUS:

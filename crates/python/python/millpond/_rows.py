@@ -12,7 +12,7 @@ from datetime import date, datetime, time
 from decimal import Decimal
 from typing import Annotated, Any, NamedTuple
 
-from millpond import _codec, _doubts, _libraries, _millpond, _parse, _releases, _types
+from millpond import _codec, _doubts, _libraries, _loss, _millpond, _parse, _releases, _types
 from millpond.errors import _Malformed
 
 _KINDS: dict[Any, str] = {
@@ -170,8 +170,8 @@ class Parser(_parse.Parser):
             value = text if type(value) is bool else value
         if isinstance(made, date | time):
             return self._strict(field, value, isinstance(made, time))
-        if is_judged and type(made) is float and text.strip().lstrip("+-").isdecimal() and made != Decimal(text):
-            _doubts.raise_("rounded_integer", "a field is a float, which rounds an integer")
+        if is_judged and type(made) is float and text.strip().lstrip("+-").isdecimal():
+            _loss.check_integer(Decimal(text), made)
         if is_judged and "_" in text and type(made) in (int, float, Decimal) and field.kind == "other":
             if _doubts.is_prevented("underscored_number"):
                 raise ValueError(f"column `{field.name}` has `{text:.100}`: a number has no underscores")

@@ -13,7 +13,7 @@ from decimal import Decimal
 from typing import Any
 from uuid import UUID
 
-from millpond import _doubts, _libraries, _millpond, _omitted, _parse, _releases, _rows, _types
+from millpond import _doubts, _libraries, _loss, _millpond, _omitted, _parse, _releases, _rows, _types
 from millpond._parse import Parse
 from millpond.errors import _Document, _Malformed, _Partial, _Twofold
 from millpond.records import KafkaInput
@@ -26,22 +26,16 @@ _FOR_TOMBSTONES = "It is a tombstone, which needs an optional type, or records()
 _FOR_KEYS = "This is its key, whose type you pass to records() or debezium() on the source"
 
 
-def as_float(number: float) -> float:
-    if float(number) != number and type(number) is int:
-        _doubts.raise_("rounded_integer", "a field is a float, which rounds an integer")
-    return float(number)
-
-
 def _unrounded(value: Any, wanted: list[Any]) -> Any:
     if type(value) is int and float in wanted and int not in wanted:
-        as_float(value)
+        _loss.as_float(value)
     return value
 
 
 # By an annotation and the type of a value.
 _CONVERSIONS: dict[Any, dict[type, Parse]] = {
     str: {Decimal: str, UUID: str, datetime: datetime.isoformat, date: date.isoformat, time: time.isoformat, bytes: bytes.decode},
-    float: {Decimal: float, int: as_float},
+    float: {Decimal: float, int: _loss.as_float},
     int: {Decimal: lambda number: int(number) if number == int(number) else number},
 }
 
