@@ -16,18 +16,17 @@ class Payment:
 
 @dataclass(frozen=True)
 class Card:
-    spent: int
-    last: datetime
+    spent: int = 0
+    last: datetime | None = None
 
 
-def spend(new: list[Payment], old: Card | None) -> Card:
-    spent = sum(payment.cents for payment in new)
-    return Card(spent + (old.spent if old else 0), max(payment.at for payment in new))
+def spend(card: Card, payment: Payment) -> Card:
+    return Card(card.spent + payment.cents, payment.at)
 
 
 def build(app: mp.StreamingContext, brokers: str = "localhost:9092") -> None:
     payments, errors = app.source("payments", mp.KafkaSource(brokers, "payments"), Payment).split_errors()
-    cards = payments.key_by(lambda payment: payment.card).update_active_by_key("cards", spend)
+    cards = payments.key_by(lambda payment: payment.card).fold_state("cards", Card(), spend)
     cards.sink("cards-out", mp.KafkaSink(brokers, "cards"))
     errors.sink("errors-out", mp.KafkaSink(brokers, "bad-payments", format="json"))
 
