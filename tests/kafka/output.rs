@@ -108,7 +108,8 @@ pub(crate) fn batch_of(cursor: Option<Cursor>) -> u64 {
 /// Creates an output topic on the shared broker.
 pub(crate) fn topic(partitions: u32) -> String {
     let topic = unique_name("out");
-    KafkaBroker::shared().create_topic(&topic, partitions, &[]).expect("a topic");
+    // Otherwise the broker deletes records with old timestamps at its next check.
+    KafkaBroker::shared().create_topic(&topic, partitions, &[("retention.ms", "-1")]).expect("a topic");
     topic
 }
 
