@@ -93,7 +93,7 @@ impl Mark {
             let neighbours = guards.neighbours.entry(name.clone()).or_default();
             let newest_ms = match silent_ms {
                 _ if Rules::of_batch() < Rules::Second => part.times.newest_ms,
-                Some(silent_ms) => neighbours.settle(settings, silent_ms),
+                Some(silent_ms) => neighbours.settle(settings, known_ms.unwrap_or(0), silent_ms),
                 None => {
                     let verdict = neighbours.judge(
                         settings,
@@ -207,6 +207,29 @@ mod tests {
         let parts = [10, 11, 12, 13, 14, 15, 9000, 16].map(|seconds| ("a", Some(seconds), true));
         assert_eq!(watermarks(settings(), &[&parts]), [11]);
         assert_eq!(Rules::First.apply(|| watermarks(settings(), &[&parts])).0, [8995]);
+    }
+
+    #[test]
+    fn a_backlog_counts_as_soon_as_its_end_is_known() {
+        let settings = settings().idle_after(Duration::from_secs(60)).stand_still();
+        let dense = || 10..30;
+        let cases: [(Vec<u64>, u64); 5] = [
+            (vec![10, 11, 12, 70], 65),
+            ((10..16).chain([90_000]).collect(), 89_995),
+            (dense().chain([70]).collect(), 65),
+            (dense().chain(dense()).chain(70..90).collect(), 84),
+            // A jump waits for a record that confirms it.
+            (dense().chain([90_000]).collect(), 24),
+        ];
+        for (times, watermark) in cases {
+            for is_caught_up in [true, false] {
+                let parts = Vec::from_iter(times.iter().map(|seconds| ("a", Some(*seconds), is_caught_up)));
+                let found = watermarks(settings, &[&parts, &[("a", None, true)]]);
+                assert_eq!(found[1], watermark, "{times:?}, {is_caught_up}");
+            }
+        }
+        let batches: &[&[_]] = &[&[("a", Some(70), false)], &[("a", None, true)]];
+        assert_eq!(Rules::Second.apply(|| watermarks(settings, batches)).0, [0, 0], "a replay stays as it was");
     }
 
     #[test]

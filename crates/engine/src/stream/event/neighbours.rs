@@ -3,6 +3,7 @@
 //! A time is suspect if it is far above the median of the partition's last times. It is wrong if the records after it return to the
 //! median, and right if they follow it. Input that keeps to the bound never returns, so none of its times is taken for wrong.
 
+use millpond_connector::rules::Rules;
 use serde::{Deserialize, Serialize};
 
 use super::watermarks::{END_MS, InSilence, Watermarks};
@@ -82,11 +83,20 @@ pub(super) struct Verdict {
 
 impl Neighbours {
     /// Returns the undecided time, once the partition has been silent for so long that no record will decide.
-    pub(super) fn settle(&mut self, settings: Watermarks, silent_ms: u64) -> Option<u64> {
+    pub(super) fn settle(&mut self, settings: Watermarks, known_ms: u64, silent_ms: u64) -> Option<u64> {
+        let is_step = Rules::of_batch() >= Rules::Third && self.is_step(settings, self.undecided_ms?, known_ms);
         self.undecided_ms.take_if(|_| match settings.in_silence() {
             InSilence::KeepsPace => true,
-            InSilence::StandsStill { grace_ms } => silent_ms >= grace_ms,
+            InSilence::StandsStill { grace_ms } => is_step || silent_ms >= grace_ms,
         })
+    }
+
+    /// Returns whether a time would have counted at once, had its plan known that no record follows.
+    fn is_step(&self, settings: Watermarks, time_ms: u64, known_ms: u64) -> bool {
+        let near_ms = (known_ms + settings.bound_ms).saturating_add(settings.at_most_ahead_ms);
+        (time_ms <= near_ms || self.times.len() <= HISTORY)
+            && self.times.contains(&time_ms)
+            && self.wrong_ms <= Some(known_ms)
     }
 
     /// Judges the times of a batch. The partition had reached `known_ms`, and was then silent for `pause_ms`.
