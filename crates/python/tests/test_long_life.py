@@ -415,6 +415,22 @@ def test_dead_letters_do_not_cancel_the_effects_of_other_records(tmp_path):
     assert (begun, lines_in(tmp_path / "out")) == ([1, 2, 3], ["1", "2", "3"])
 
 
+def test_refused_cards_do_not_fill_the_limit_of_open_calls(tmp_path):
+    async def charge(call):
+        if call.key % 2:
+            raise OSError("refused")
+
+    for first in (0, 100):
+        app, channel, pairs = application()
+        outcomes = pairs.call_after_commit("it", charge, calls=mp.Calls(max_open=20))
+        outcomes.map(lambda pair: pair[0].key).sink("out", mp.FileSink("out"))
+        running = app.start()
+        for card in range(first, first + 100):
+            channel.push_blocking((card, "100"))
+        until("the good cards", lambda first=first: len(lines_in(tmp_path / "out")) == first // 2 + 50)
+        running.stop()
+
+
 def test_without_a_sink_the_failing_request_is_listed():
     def run(*texts):
         app = mp.StreamingContext(

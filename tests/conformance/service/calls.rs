@@ -3,7 +3,7 @@
 use std::collections::{BTreeSet, HashMap};
 use std::sync::atomic::{AtomicU64, Ordering::SeqCst};
 
-use millpond::calls::CallFailed;
+use millpond::calls::{Call, CallFailed};
 use millpond::event::Watermarks;
 use rust_decimal::Decimal;
 
@@ -193,6 +193,32 @@ fn open_effects_hold_the_sources_back_but_not_their_outcomes() {
     assert_eq!(life.batch(&[(1, 1), (2, 2)]).batch(&[(3, 3)]).batch(&[]).running.progress().records, 2);
     server.set_down(false);
     until("all outcomes", || output::<(u64, String)>(&life.batch(&[]).bench.collection, "out").len() == 3);
+}
+
+#[test]
+fn effects_that_always_fail_hold_up_no_other_key_also_after_a_recovery_and_a_kill() {
+    // Either many keys fail, or one that has many requests.
+    for failing_key in [|round| 100 + round, |_| 100] as [fn(u64) -> u64; 2] {
+        let bench = Bench::new();
+        let pipeline = |pairs: Pairs<'_>| {
+            let charge =
+                |call: Call<u64, u64>| std::future::ready(if call.key < 100 { Ok(()) } else { Err("refused") });
+            let outcomes = pairs.call_after_commit("charge", calls().max_open(3).in_flight(1), charge);
+            outcomes.map(|(call, _)| call.request).sink("out", bench.collection.sink());
+        };
+        let mut life = Life::start(&bench, &pipeline);
+        for round in 0..12 {
+            if round == 5 {
+                bench.collection.fail_next_commit("out");
+            } else if round == 8 {
+                drop(life);
+                life = Life::start(&bench, &pipeline);
+            }
+            life.batch(&[(failing_key(round), 0), (1, round)]);
+            until("the good call", || output::<u64>(&life.batch(&[]).bench.collection, "out").contains(&round));
+        }
+        assert_eq!(output::<u64>(&bench.collection, "out"), Vec::from_iter(0..12));
+    }
 }
 
 #[test]

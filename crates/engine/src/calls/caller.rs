@@ -28,7 +28,7 @@ const PATIENCE: Duration = Duration::from_secs(1);
 const ERROR_CHARS: usize = 1000;
 
 /// Minimum time between two updates of the [`Figures`].
-const COUNT_EVERY: Duration = Duration::from_millis(200);
+pub(super) const COUNT_EVERY: Duration = Duration::from_millis(200);
 
 type Attempted = Result<Vec<u8>, BoxError>;
 
@@ -51,13 +51,21 @@ pub(crate) struct Signals {
     pub(crate) driver: OnceLock<std::task::Waker>,
 }
 
-/// The calls of one operator, for the metrics.
+/// The calls of one operator, for the metrics and the probes.
 #[derive(Default)]
 pub(crate) struct Figures {
     pub(crate) open: usize,
     /// Failed attempts that the metrics lack.
     pub(crate) failures: u64,
     pub(crate) oldest: Option<Instant>,
+    /// Since when the runtime has neither begun nor ended an attempt, although one has timed out waiting for it.
+    pub(crate) stalled: Option<Instant>,
+}
+
+impl std::fmt::Debug for Signals {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        self.watch.fmt(f)
+    }
 }
 
 impl Signals {
@@ -79,9 +87,12 @@ pub(crate) struct Caller<I> {
     reports: (Sender<Report>, Receiver<Report>),
     /// Number of active calls that are in trouble.
     failing: usize,
+    /// When the service has last answered a call.
+    answered: Option<Instant>,
     warned: Option<Instant>,
     /// When a blocked runtime was reported.
     blocked: Option<Instant>,
+    stalled: Option<Instant>,
     /// A call that keeps failing for [`PATIENCE`] fails the batch.
     pub(crate) is_impatient: bool,
     /// Set for effects: returns the id by which an order can give one up.
@@ -102,7 +113,7 @@ struct Active<I> {
     began: Instant,
     deadline: Instant,
     attempts: u32,
-    is_failing: bool,
+    failing_since: Option<Instant>,
     /// `None` during a pause.
     running: Option<Running>,
 }
@@ -142,8 +153,10 @@ impl<I> Caller<I> {
             numbers: 0,
             reports: crossbeam_channel::unbounded(),
             failing: 0,
+            answered: None,
             warned: None,
             blocked: None,
+            stalled: None,
             is_impatient: false,
             id_of: None,
             queued: 0,
@@ -162,6 +175,16 @@ impl<I> Caller<I> {
         self.waiting.is_empty() && self.active.is_empty() && self.rested.is_empty()
     }
 
+    /// Counts the calls that fail although the service has answered another one since they began. The requests `behind` one count
+    /// only after an answer since its failure: every outage finds some calls under way, and would let their queues grow.
+    pub(super) fn stuck(&self, behind: impl Fn(&I) -> usize) -> usize {
+        let requests = |call: &Active<I>| {
+            let (failed, answered) = (call.failing_since?, self.answered?);
+            (call.began < answered).then(|| 1 + if failed < answered { behind(&call.id) } else { 0 })
+        };
+        self.active.values().chain(self.rested.values()).filter_map(requests).sum()
+    }
+
     /// Returns whether calls give up their places during pauses, because some may fail for ever.
     fn shares_places(&self) -> bool {
         self.id_of.is_some() && self.calls.retry_for == Duration::MAX
@@ -176,7 +199,7 @@ impl<I> Caller<I> {
         let retries = 2 * further < self.calls.in_flight && (self.was_first || self.waiting.is_empty());
         let call = retries.then(|| self.rested.pop_first()).flatten().map(|(_, call)| call).or_else(|| {
             let (id, job) = self.waiting.pop_front()?;
-            Some(Active { id, job, began: now, deadline: now, attempts: 0, is_failing: false, running: None })
+            Some(Active { id, job, began: now, deadline: now, attempts: 0, failing_since: None, running: None })
         });
         call.inspect(|call| self.was_first = call.attempts == 0)
     }
@@ -185,7 +208,7 @@ impl<I> Caller<I> {
         self.counted = Some(now);
         let open = self.waiting.len() + self.active.len() + self.rested.len() + self.queued;
         let oldest = self.active.values().chain(self.rested.values()).map(|call| call.began).min();
-        self.report(|figures| (figures.open, figures.oldest) = (open, oldest));
+        self.report(|figures| (figures.open, figures.oldest, figures.stalled) = (open, oldest, self.stalled));
     }
 
     fn report(&self, change: impl FnOnce(&mut Figures)) {
@@ -210,9 +233,13 @@ impl<I> Caller<I> {
         else {
             return next.map_or(Ok(None), |(_, number)| self.overdue(number, Instant::now()));
         };
+        self.stalled = None;
         let Some(call) = self.take(number) else { return Ok(None) };
         match result {
-            Some(Ok(answer)) => Ok(Some((self.end(call), answer))),
+            Some(Ok(answer)) => {
+                self.answered = Some(Instant::now());
+                Ok(Some((self.end(call), answer)))
+            }
             Some(Err(error)) => {
                 let error = Error::new(ErrorKind::Retry, error.to_string()).with_source(error);
                 self.failed(call, &error.to_string(), Instant::now())
@@ -255,6 +282,7 @@ impl<I> Caller<I> {
             Some(Some(began)) if began + timeout > now => self.keep(number, call, began + timeout),
             Some(Some(_)) => return self.failed(call, &format!("no answer within {timeout:?}"), now),
             Some(None) => {
+                self.stalled.get_or_insert(now);
                 if self.blocked.is_none_or(|warned| now >= warned + WARN_EVERY) {
                     self.blocked = Some(now);
                     tracing::warn!(
@@ -294,13 +322,14 @@ impl<I> Caller<I> {
             let id = self.id_of.map(|id_of| id_of(&call.id));
             tracing::warn!(operator = %self.name, id, error = %printable::lines(error), attempt = call.attempts, "a call has failed");
         }
-        if !std::mem::replace(&mut call.is_failing, true) {
+        if call.failing_since.is_none() {
+            call.failing_since = Some(now);
             self.set_failing(self.failing + 1);
         }
     }
 
     fn end(&mut self, call: Active<I>) -> I {
-        self.set_failing(self.failing - usize::from(call.is_failing));
+        self.set_failing(self.failing - usize::from(call.failing_since.is_some()));
         if self.is_idle() {
             self.count(Instant::now());
         }
@@ -331,6 +360,6 @@ impl<I> Caller<I> {
 impl<I> Drop for Caller<I> {
     fn drop(&mut self) {
         self.set_failing(0);
-        self.report(|figures| (figures.open, figures.oldest) = (0, None));
+        self.report(|figures| (figures.open, figures.oldest, figures.stalled) = (0, None, None));
     }
 }

@@ -102,6 +102,9 @@ impl Calls {
 
     /// Sets the number of requests of `call_after_commit` without an outcome at which the sources are held back. Default: 10,000.
     ///
+    /// Up to 100,000 requests do not count: calls that fail while the service answers others, the requests behind them, and those
+    /// that were open at the start.
+    ///
     /// ```
     /// # fn f(calls: millpond::calls::Calls) {
     /// let calls = calls.max_open(500);

@@ -24,7 +24,10 @@ class Calls:
     retry_for: Duration | None = None
     """A call that still fails after this time has a `CallFailed` as its result. With None, the pipeline waits for the service."""
     max_open: int = 10_000
-    """The number of requests of `call_after_commit` without an outcome at which the sources are held back."""
+    """The number of requests of `call_after_commit` without an outcome at which the sources are held back.
+
+    Up to 100,000 do not count: calls that fail while the service answers others, the requests behind them, and those open at the start.
+    """
 
 
 @dataclass(frozen=True)

@@ -175,7 +175,7 @@ impl Builder {
         // Slightly longer than the driver's own limit, because the driver's error says more.
         status.update(|shown| {
             shown.stop_limit = settings.graceful_stop_timeout().saturating_add(Duration::from_millis(500));
-            (shown.watch, shown.overdue) = (parts.outside.signals.watch.clone(), settings.overdue());
+            (shown.signals, shown.overdue) = (parts.outside.signals.clone(), settings.overdue());
         });
         let bus = Arc::new(Bus::default());
         parts.cadence.sees_empty |= !listeners.is_empty();

@@ -67,7 +67,7 @@ impl Driver {
         if self.is_idle(until)? {
             return Ok(Event::Idle);
         }
-        self.inputs.is_full = self.contacts.open_calls().any(|calls| calls.open - calls.answered >= calls.limit);
+        self.inputs.is_full = self.contacts.open_calls().any(|calls| calls.is_full());
         let limits = PlanLimits {
             observer: &self.reporting.observer,
             state_fits: self.state.fits_into(self.settings.limits.state),

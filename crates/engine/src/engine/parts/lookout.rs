@@ -22,14 +22,14 @@ impl StatusSnapshot {
     pub(crate) fn overdue_call(&self, limit: Duration) -> Option<(String, Duration)> {
         let sink = self.sink_at_work.now().map(|(name, age)| (format!("sink `{name}`"), age));
         let source = self.source_at_work.now().map(|(name, age)| (format!("source `{name}`"), age));
-        let batch = self.watch.look(Instant::now()).filter(|seen| !self.outages.contains_key(&seen.operator));
+        let batch = self.signals.watch.look(Instant::now()).filter(|seen| !self.outages.contains_key(&seen.operator));
         let batch = batch.map(|seen| (format!("operator `{}`: batch {}", seen.operator, seen.batch), seen.age));
         [sink, source, batch].into_iter().flatten().find(|(_, age)| *age >= limit)
     }
 
     /// Returns what is away, and since when. An outage lasts until the next commit, so a silent function goes before it.
     pub(crate) fn outage(&self) -> Option<&(String, u64)> {
-        let is_silent = || self.watch.look(Instant::now()).is_some_and(|seen| seen.silence > self.overdue);
+        let is_silent = || self.signals.watch.look(Instant::now()).is_some_and(|seen| seen.silence > self.overdue);
         self.away.as_ref().filter(|_| self.sink_at_work.now().is_some() || !is_silent())
     }
 
@@ -41,20 +41,25 @@ impl StatusSnapshot {
 
     pub(crate) fn batch_awaits_service(&self) -> bool {
         self.postponed.is_some()
-            || self.watch.look(Instant::now()).is_some_and(|seen| self.outages.contains_key(&seen.operator))
+            || self.signals.watch.look(Instant::now()).is_some_and(|seen| self.outages.contains_key(&seen.operator))
     }
 
     /// Returns the function that has given no sign of life for so long that only a restart helps.
     pub(crate) fn hang(&self, now: Instant) -> Option<String> {
         let limit = HUNG.max(self.overdue);
-        let seen = self.watch.look(now).filter(|seen| seen.silence > limit && self.sink_at_work.now().is_none());
+        let seen =
+            self.signals.watch.look(now).filter(|seen| seen.silence > limit && self.sink_at_work.now().is_none());
         let batch = seen.map(|seen| (format!("operator `{}`", seen.operator), seen.silence));
         let source = self
             .source_at_work
             .now()
             .filter(|(_, age)| *age > limit)
             .map(|(name, age)| (format!("source `{name}`"), age));
-        let (what, silence) = batch.or(source.filter(|_| self.away.is_none()))?;
+        let runtime = self.signals.figures().iter().find_map(|(name, calls)| {
+            let silence = now - calls.stalled?;
+            (silence > limit).then(|| (format!("the runtime of the calls of `{name}`"), silence))
+        });
+        let (what, silence) = batch.or(runtime).or(source.filter(|_| self.away.is_none()))?;
         Some(format!("{what} has given no sign of life for {} s", silence.as_secs()))
     }
 
@@ -111,7 +116,10 @@ impl Drop for Lookout {
 
 #[cfg(test)]
 mod tests {
+    use std::task::{Context, Waker};
+
     use super::*;
+    use crate::calls::{Caller, Calls};
     use millpond_connector::time::BatchTime;
 
     #[test]
@@ -119,10 +127,10 @@ mod tests {
         let shown = StatusSnapshot { overdue: Duration::from_secs(10), ..StatusSnapshot::default() };
         let began = Instant::now();
         let hang_after = |seconds| shown.hang(began + Duration::from_secs(seconds));
-        shown.watch.during(BatchTime::from_ms(1000), || {
-            shown.watch.enter("risk").unwrap();
+        shown.signals.watch.during(BatchTime::from_ms(1000), || {
+            shown.signals.watch.enter("risk").unwrap();
             for seconds in [50, 100, 150] {
-                shown.watch.pulse();
+                shown.signals.watch.pulse();
                 assert_eq!(hang_after(seconds), None);
             }
             assert_eq!(hang_after(200), None);
@@ -133,10 +141,35 @@ mod tests {
     }
 
     #[test]
+    fn a_runtime_that_begins_no_call_hangs_and_a_service_that_is_away_does_not() {
+        let (shown, (spawned, attempts)) = (StatusSnapshot::default(), crossbeam_channel::unbounded());
+        let calls = Calls::with_spawner(move |attempt| drop(spawned.send(attempt))).timeout(Duration::from_millis(1));
+        let mut caller = Caller::new(&"risk".into(), &calls, &shown.signals);
+        caller.add((), Box::new(|| Box::pin(async { Err("it is away".into()) })));
+        let mut hang_once = |hangs: bool| {
+            let seen = (0..6000).find_map(|_| {
+                assert!(caller.step().unwrap().is_none());
+                Some(shown.hang(Instant::now() + 2 * HUNG)).filter(|hang| hang.is_some() == hangs)
+            });
+            seen.expect("the probe notices")
+        };
+        assert!(hang_once(true).unwrap().starts_with("the runtime of the calls of `risk` has given no sign of life"));
+        assert_eq!(shown.hang(Instant::now()), None);
+        let runtime = std::thread::spawn(move || {
+            for mut attempt in attempts {
+                assert!(attempt.as_mut().poll(&mut Context::from_waker(Waker::noop())).is_ready());
+            }
+        });
+        hang_once(false);
+        drop((caller, calls));
+        runtime.join().unwrap();
+    }
+
+    #[test]
     fn an_outage_does_not_hide_a_function_that_hangs() {
         let shown = StatusSnapshot { away: Some(("sink `out`".into(), 0)), overdue: HUNG, ..StatusSnapshot::default() };
-        shown.watch.during(BatchTime::from_ms(1000), || {
-            shown.watch.enter("risk").unwrap();
+        shown.signals.watch.during(BatchTime::from_ms(1000), || {
+            shown.signals.watch.enter("risk").unwrap();
             assert_eq!(shown.hang(Instant::now()), None);
             assert!(shown.hang(Instant::now() + 2 * HUNG).unwrap().contains("`risk`"));
         });

@@ -8,8 +8,8 @@ use std::time::{Duration, Instant};
 
 use super::committer::AtWork;
 use super::samples::Behind;
+use crate::calls::Signals;
 use crate::engine::stored::history::Entry;
-use crate::exec::Watch;
 use crate::fork::ForkMutex;
 use crate::listen::CheckpointInfo;
 use crate::metrics::OperatorState;
@@ -100,7 +100,7 @@ pub(crate) struct StatusSnapshot {
     /// The sink that is at work.
     pub(crate) sink_at_work: AtWork,
     pub(crate) source_at_work: AtWork,
-    pub(crate) watch: Arc<Watch>,
+    pub(crate) signals: Arc<Signals>,
     /// The time from which a batch or a call of a connector is overdue.
     pub(crate) overdue: Duration,
     /// Batch time, which all times here have, minus that of the context's clock.
@@ -158,7 +158,7 @@ impl Default for StatusSnapshot {
             sink_at_work: AtWork::default(),
             source_at_work: AtWork::default(),
             away: None,
-            watch: Arc::default(),
+            signals: Arc::default(),
             overdue: Duration::MAX,
             offset_ms: 0,
             lead_ms: None,

@@ -26,6 +26,8 @@ use crate::stream::state::KeyedState;
 use crate::stream::{DStream, Readable};
 
 const KIND: &str = "call_after_commit";
+/// Maximum number of requests that do not count for `max_open`. They stay in memory.
+const MOST_EXCUSED: usize = 100_000;
 
 /// The requests of a key that have no outcome yet, with their ids, oldest first.
 type Open<R> = VecDeque<(String, R)>;
@@ -151,6 +153,7 @@ impl<K: Key + Clone, R: Value> Effects<K, R> {
                 Ok::<_, Error>(())
             })?;
         }
+        let resumed = requests.len();
         for ((key, _), call) in self.with_ids(env.batch, records)? {
             let open = open_of(&mut state, env, &key)?;
             open.get_or_insert_default().push_back((call.id.clone(), call.request.clone()));
@@ -164,6 +167,7 @@ impl<K: Key + Clone, R: Value> Effects<K, R> {
             }
             requests.retain(|((_, id), _)| !outbox.sent.contains(id));
             (outbox.is_resumed, outbox.open) = (true, outbox.sent.len());
+            outbox.inherited.get_or_insert(resumed);
         }
         outbox.open += requests.len();
         outbox.uncommitted.extend(requests.into_iter().map(|request| (batch, request)));
@@ -220,6 +224,7 @@ impl<K: Key + Clone, R: Value> Effects<K, R> {
             return Ok(());
         }
         outbox.open -= arrived.len();
+        outbox.inherited = outbox.inherited.min(Some(outbox.open));
         arrived.iter().for_each(|((_, id), _)| _ = outbox.sent.remove(id));
         let entries = Vec::from_iter(arrived.iter().map(|((key, id), result)| (&key[..], &**id, &result[..])));
         self.outside.record(Kind::Outcomes, &self.name, time, write_entries(shape, &entries)).map(drop)
@@ -315,9 +320,18 @@ pub(crate) struct OpenCalls {
     pub(crate) open: usize,
     /// How many of them have a result.
     pub(crate) answered: usize,
+    /// How many of them do not count for the limit, because they may never succeed.
+    excused: usize,
     pub(crate) limit: usize,
     /// A recovery has dropped requests, and only another batch sends them again.
     pub(crate) needs_batch: bool,
+}
+
+impl OpenCalls {
+    /// Returns whether the sources have to wait.
+    pub(crate) fn is_full(self) -> bool {
+        (self.open - self.answered).saturating_sub(self.excused) >= self.limit
+    }
 }
 
 /// The open requests in memory.
@@ -336,11 +350,18 @@ struct OutboxState {
     is_resumed: bool,
     uncommitted: Vec<(BatchTime, Request)>,
     open: usize,
+    /// How many requests an earlier process or sender has left, as far as that many have stayed open. Only new calls can show whether they are stuck.
+    inherited: Option<usize>,
 }
 
 impl OutboxState {
     fn cancel(&mut self) {
-        *self = OutboxState { open: self.open, ..OutboxState::default() };
+        let inherited = self.inherited.map(|_| self.excused());
+        *self = OutboxState { open: self.open, inherited, ..OutboxState::default() };
+    }
+
+    fn excused(&self) -> usize {
+        self.sender.as_ref().map(Sender::stuck).max(self.inherited).unwrap_or(0).min(MOST_EXCUSED)
     }
 }
 
@@ -374,6 +395,7 @@ impl AfterCommit for Outbox {
         Some(OpenCalls {
             open: state.open,
             answered,
+            excused: state.excused(),
             limit: self.calls.max_open,
             needs_batch: state.open > 0 && !state.is_resumed,
         })

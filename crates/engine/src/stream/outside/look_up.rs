@@ -55,7 +55,7 @@ impl<'g, T: Send + 'static> DStream<'g, T> {
             caller.is_impatient = outside.occasion().is_impatient;
             requests.into_iter().enumerate().for_each(|(number, request)| caller.add(number, job(request)));
             while !caller.is_idle() {
-                // Each attempt has a time limit, so a restart would not help.
+                // Each attempt has a time limit, so a restart would not help. The caller reports a blocked runtime.
                 outside.signals.watch.go_on()?;
                 caller.step()?.into_iter().for_each(|(number, result)| answered(number, &result));
             }
