@@ -111,6 +111,23 @@ fn a_missing_task_holds_back_only_what_is_computed_over_all_tasks() {
 }
 
 #[test]
+fn what_a_batch_sends_is_in_one_window_although_one_task_reads_it_later() {
+    // The task of key 7 needs two batches to read its records, and the other task one.
+    let mut app = Application::new(2, 40, |pairs, out| {
+        let many = |(key, one)| (0..if key == 7 { 60 } else { 1 }).map(move |_| (key, one));
+        let pairs = pairs.flat_map(move |_| (0..10).map(|key| (key, 1)).flat_map(many)).shuffle("keys");
+        summed(pairs.window("slides", seconds(1), seconds(1)), out, |pairs| pairs)
+    });
+    app.start(0..2);
+    app.tick(2);
+    app.write([(0, 0)]);
+    app.tick_until("all records", || app.output("out").iter().map(|sum| sum.1).sum::<u64>() == 69);
+    let lags =
+        app.running.values().flat_map(|(running, _)| running.doubts()).any(|it| it.doubt == Doubt::LAGGING_SHUFFLE);
+    assert!(app.output("out").len() == 1 || lags, "{:?}", app.output("out"));
+}
+
+#[test]
 fn doubt_lagging_shuffle() {
     for (rate, is_gathered) in [(UNLIMITED, false), (20, false), (20, true)] {
         let mut app = Application::new(2, rate, move |pairs, out| {

@@ -51,6 +51,9 @@ pub(super) struct Member<'a> {
     pub(super) awaited: u32,
     /// The newest batch that all running readers should have received. It is `u64::MAX` if they need not deliver at the same time.
     pub(super) settled_ms: u64,
+    /// The batch interval, if each batch is held for as long as a reader may take to receive it. Then all readers deliver it at the
+    /// same time, or know that they lag.
+    pub(super) aligns_to_ms: Option<u64>,
     pub(super) ledger: &'a mut Ledger,
 }
 
@@ -60,6 +63,14 @@ fn due_ms(time_ms: u64, end_ms: u64) -> u64 {
 }
 
 impl Member<'_> {
+    /// Returns whether the time has come for a batch whose writer has ended it, or a later one, at `end_ms`.
+    fn is_due(&self, time_ms: u64, end_ms: u64) -> bool {
+        match self.aligns_to_ms {
+            Some(interval_ms) => due_ms(time_ms, end_ms) + LAG_MS < self.settled_ms.saturating_add(interval_ms),
+            None => end_ms == time_ms || due_ms(time_ms, end_ms) <= self.settled_ms,
+        }
+    }
+
     /// Returns whether readers must deliver a complete batch at the same time, and others may have done so well before.
     pub(super) fn lags(&self, time_ms: u64) -> bool {
         let ends = self.ledger.ends();
@@ -77,8 +88,7 @@ pub(super) fn complete(group: &mut [Member<'_>], limit_bytes: u64) -> Vec<Sender
     };
     let has_ended = |id: &u64, sender| !ends.contains_key(id) || first_end(id, sender).is_some();
     let is_ready = |member: &Member<'_>, sender: Sender| {
-        first_end(&member.id, sender)
-            .is_some_and(|end_ms| end_ms == sender.0 || due_ms(sender.0, end_ms) <= member.settled_ms)
+        first_end(&member.id, sender).is_some_and(|end_ms| member.is_due(sender.0, end_ms))
     };
     let parts =
         |sender: Sender| group.iter().filter_map(move |member| Some((member, member.ledger.parts.get(&sender)?)));
@@ -119,7 +129,8 @@ mod tests {
     }
 
     fn delivered(ledgers: &mut [Ledger], awaited: u32, limit_bytes: u64) -> Vec<Sender> {
-        let group = (0..).zip(ledgers).map(|(id, ledger)| Member { id, awaited, settled_ms: 5000, ledger });
+        let group =
+            (0..).zip(ledgers).map(|(id, ledger)| Member { id, awaited, settled_ms: 5000, aligns_to_ms: None, ledger });
         complete(&mut Vec::from_iter(group), limit_bytes)
     }
 
@@ -144,6 +155,18 @@ mod tests {
         for (returns_ms, count) in [(3000, 1), (3001, 0)] {
             let mut ledgers = [ledger(&[((1000, 0), &[0]), ((returns_ms, 1), &[0])])];
             assert_eq!(delivered(&mut ledgers, 2, 99).len(), count);
+        }
+    }
+
+    #[test]
+    fn an_aligned_batch_is_delivered_at_one_time_or_else_lags() {
+        for (interval_ms, due_ms) in [(100, 11_000), (300, 10_900), (1000, 11_000), (10_000, 10_000)] {
+            for settled_ms in [due_ms - interval_ms, due_ms, due_ms + interval_ms] {
+                let ledger = &mut ledger(&[((10_000, 0), &[0]), ((10_000, 1), &[0])]);
+                let mut group = [Member { id: 0, awaited: 2, settled_ms, aligns_to_ms: Some(interval_ms), ledger }];
+                let found = (!complete(&mut group, 99).is_empty(), group[0].lags(10_000));
+                assert_eq!(found, (settled_ms >= due_ms, settled_ms > due_ms), "{interval_ms}, {settled_ms}");
+            }
         }
     }
 

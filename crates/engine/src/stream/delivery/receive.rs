@@ -117,10 +117,12 @@ impl Shuffles {
                 true => u64::MAX,
                 false => run.env.batch.as_ms().saturating_sub(2 * run.env.interval_ms),
             };
+            let aligns = links.readers(shuffle) > 1 && Rules::of_batch() >= Rules::Third;
             groups.entry(group).or_default().push(Member {
                 id: ends[shuffle].id,
                 awaited,
                 settled_ms,
+                aligns_to_ms: aligns.then_some(run.env.interval_ms),
                 ledger: &mut arrival.ledger,
             });
         }
