@@ -130,7 +130,7 @@ fn total_row() {
     for (last, label) in [("Total", "Total"), ("\"GRAND TOTAL:\"", "GRAND TOTAL:")] {
         let text = format!("item,price\ntea,5\n{last},5\n");
         let outputs = three_ways(Doubt::TOTAL_ROW, "in", 1, |way| read::<Cells>(way, Csv::new(), &text));
-        assert_eq!(outputs.0, format!("item=tea price=5\nitem={label} price=5\n"));
+        assert_eq!(outputs, (format!("item=tea price=5\nitem={label} price=5\n"), None));
     }
     undoubted(read::<Cells>(Way::With, Csv::new(), "item,price\nsum,5\nTotal Recall,5\n"));
     three_ways(Doubt::TOTAL_ROW, "in", 1, |way| {

@@ -63,11 +63,12 @@ impl Report {
     }
 
     /// Reports a name that hides what may be data. Call it before [`pass_over`](Self::pass_over).
-    pub(super) fn hidden(&self, path: &Path) {
+    pub(super) fn hidden(&mut self, path: &Path) {
         if !self.notes.contains_key(path) {
             let detail = format!("{} is not read, because its name begins with `_`", self.name(path));
             self.doubts.note(Doubt::HIDDEN_FILES, 1, detail);
         }
+        self.pass_over(path, Concern::Hint, "its name begins with `_`");
     }
 
     /// Reports a decision that is probably what the user wants.

@@ -326,7 +326,7 @@ impl Running {
 
     fn report_listing(&mut self, Look { listing, home, .. }: &Look) {
         let concern = if listing.files.is_empty() && self.listed.is_none() { Concern::Warning } else { Concern::Hint };
-        listing.underscored().for_each(|path| self.report.hidden(path));
+        listing.underscored.iter().for_each(|path| self.report.hidden(path));
         for (path, reason) in &listing.ignored {
             let is_hidden = path.iter().any(crate::local_files::is_hidden);
             self.report.pass_over(path, if is_hidden { Concern::Hint } else { concern }, reason);

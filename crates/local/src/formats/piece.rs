@@ -69,7 +69,6 @@ pub(crate) struct Rows<D> {
 impl<D: DecodeRow> DecodePiece<D::Item> for Rows<D> {
     fn decode_piece(&self, piece: Piece<'_>, out: &mut Chunks<'_, D::Item>) -> Result<()> {
         let (path, mut table, mut is_checked) = (piece.path.to_string_lossy(), None, false);
-        let mut totals = 0;
         let passed = piece.format.for_each(piece.from, piece.bytes, |record, cursor| {
             let further_lines = cursor.lines.saturating_sub(record.line.unwrap_or_default());
             let text = match piece.text(&record, cursor) {
@@ -95,7 +94,10 @@ impl<D: DecodeRow> DecodePiece<D::Item> for Rows<D> {
             }
             match self.decoder.decode_row(row, &record.for_decoder(&path, &text)) {
                 Ok(item) => {
-                    totals += u64::from(table.as_ref().is_ok_and(|table| table.is_total(&text)));
+                    if table.as_ref().is_ok_and(|table| table.is_total(&text)) {
+                        let what = format!("line {} may be a row of totals", record.line.unwrap_or_default());
+                        piece.raise(Doubts::here(), Doubt::TOTAL_ROW, &what)?;
+                    }
                     if let Ok(table) = table
                         && !std::mem::replace(&mut is_checked, true)
                     {
@@ -110,7 +112,6 @@ impl<D: DecodeRow> DecodePiece<D::Item> for Rows<D> {
         })?;
         piece.lose(Some(piece.from.lines + 1), "a closing quote is missing further up", passed.lines);
         Doubts::here().note(Doubt::REPEATED_HEADER, passed.repeated_headers, format_args!("{path} repeats its header"));
-        Doubts::here().note(Doubt::TOTAL_ROW, totals, format_args!("{path} may have a row of totals"));
         passed.doubt.map_or(Ok(()), |what| piece.raise(Doubts::here(), Doubt::DOUBTFUL_HEADER, &what))
     }
 }

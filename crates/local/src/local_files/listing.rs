@@ -1,5 +1,6 @@
 //! Lists the files of a directory, or those that match a pattern.
 
+use std::collections::BTreeSet;
 use std::ffi::OsStr;
 use std::fs;
 use std::io::{self, ErrorKind};
@@ -28,7 +29,6 @@ pub(super) enum Place {
     Glob(String),
 }
 
-const HIDDEN: &str = "its name marks it as hidden or unfinished";
 const STAGING: [&str; 3] = ["_SUCCESS", "_temporary", "_millpond"];
 
 /// What one pass through a place has found.
@@ -39,6 +39,8 @@ pub(crate) struct Listing {
     pub(crate) unreadable: Vec<(PathBuf, Error)>,
     /// Some of the paths that are left out on purpose, with the reason.
     pub(crate) ignored: Vec<(PathBuf, &'static str)>,
+    /// Some of the paths that an underscore hides, except what Hadoop and the sinks keep beside their output.
+    pub(crate) underscored: BTreeSet<PathBuf>,
     /// The directories in which files were looked for.
     pub(crate) directories: Vec<PathBuf>,
 }
@@ -50,15 +52,13 @@ impl Listing {
     }
 
     pub(crate) fn hide(&mut self, path: &Path) {
-        self.ignore(path, HIDDEN);
-    }
-
-    /// Returns the paths that an underscore hides, except what Hadoop and the sinks keep beside their output.
-    pub(crate) fn underscored(&self) -> impl Iterator<Item = &Path> {
         let is_doubtful =
             |name: &OsStr| name.as_encoded_bytes().starts_with(b"_") && !STAGING.iter().any(|own| name == *own);
-        let hidden = self.ignored.iter().filter(|(_, reason)| *reason == HIDDEN).map(|(path, _)| &**path);
-        hidden.filter(move |path| path.iter().rfind(|name| is_hidden(name)).is_some_and(is_doubtful))
+        if self.underscored.len() < IGNORED_SHOWN && path.iter().rfind(|name| is_hidden(name)).is_some_and(is_doubtful)
+        {
+            self.underscored.insert(path.to_owned());
+        }
+        self.ignore(path, "its name marks it as hidden or unfinished");
     }
 
     fn ignore(&mut self, path: &Path, reason: &'static str) {

@@ -43,9 +43,9 @@ doubts! {
     REPEATED_HEADER "repeated_header": Shown,
         "A row of CSV equals the header, as in files that were joined, and is left out.",
         both: "Add the files one by one.";
-    TOTAL_ROW "total_row": Shown,
+    TOTAL_ROW "total_row": FailsRecord,
         "A row of CSV begins with a word such as `Total`, and counts as a record.",
-        both: "Delete such rows, or leave them out with a `filter`.";
+        both: "Delete such rows. If they are records, or a `filter` leaves them out, allow the doubt.";
     UNFILLED_FIELD "unfilled_field": Stops,
         "A field keeps its default, while a column of the CSV file fills no field.",
         both: "Give the field the name of its column, or rename the columns with `columns` and `header_line`.";
