@@ -119,6 +119,17 @@ print(os.waitpid(child, 0)[1])
     assert (program.wait(), program.said()) == (0, "0\n")
 
 
+@pytest.mark.parametrize(("edition", "environment"), [(2, {}), (1, {"NOTIFY_SOCKET": "./nobody"})])
+def test_an_uncaught_error_ends_a_service_with_its_code(start, edition, environment):
+    app = APP.replace("0.05", f"0.05, edition={edition}")
+    failed = start(app + "words.map(int).print()\n" + RUN, **environment)
+    assert failed.wait() == 70 and "millpond.errors.TaskFailed" in failed.said(), failed.said()
+    refused = start(app.replace('"app"', '"other"') + COUNT + RUN, **environment)
+    assert refused.wait() == 78, refused.said()
+    caught = f"{app}words.map(int).print()\ntry: app.run()\nexcept mp.Error: raise KeyError\n"
+    assert start(caught, **environment).wait() == 1
+
+
 def test_a_program_ends_with_the_users_line(start):
     program = start(APP + "def parse(word):\n    return int(word)\nwords.map(parse).print()\n" + RUN)
     assert program.wait() == 1

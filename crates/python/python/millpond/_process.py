@@ -2,6 +2,7 @@
 
 import asyncio
 import atexit
+import functools
 import logging
 import os
 import sys
@@ -9,6 +10,7 @@ import threading
 import traceback
 from collections.abc import Callable
 from concurrent.futures import Future, wait
+from types import TracebackType
 from typing import TypeVar
 
 from millpond import _millpond
@@ -100,6 +102,19 @@ def _end(forwarder: threading.Thread) -> None:
     _is_ending.set()
     _millpond.wake_log_reader()
     forwarder.join(timeout=2)
+
+
+@functools.cache
+def exit_with_codes() -> None:
+    """Gives the process the `exit_code` of an error that nothing has caught, so that a supervisor knows whether to start it again."""
+    show = sys.excepthook
+
+    def show_and_exit(kind: type[BaseException], error: BaseException, frames: TracebackType | None) -> None:
+        show(kind, error, frames)
+        if isinstance(error, Error) and not hasattr(sys, "ps1") and not sys.flags.inspect:
+            sys.exit(error.exit_code)
+
+    sys.excepthook = show_and_exit
 
 
 def in_background(call: Callable[[], T]) -> Future[T]:
