@@ -6,7 +6,7 @@ import inspect
 import re
 import time
 import typing
-from collections.abc import Callable, Iterable, Iterator, Sequence
+from collections.abc import Callable, Generator, Iterable, Iterator, Sequence
 from datetime import datetime
 from itertools import islice
 from typing import Any, Generic, NamedTuple, TypeVar
@@ -180,21 +180,27 @@ def _slicer() -> InPieces:
     return slices
 
 
-def in_slices(function: OfList) -> InPieces:
+def _in_slices(function: OfList) -> InPieces:
     slices = _slicer()
     return lambda records: map(function, slices(records))
 
 
+def _joined(pieces: Iterable[list[Any]]) -> Generator[list[Any], None, list[Any]]:
+    """Returns the records of all pieces. Empty pieces give the engine control meanwhile."""
+    records: list[Any] = []
+    for piece in pieces:
+        records += piece
+        yield []
+    return records
+
+
 def _step_by_step(steps: Sequence[Step], has_keys: bool) -> InPieces:
-    """Each step ends before the next begins. Empty pieces give the engine control meanwhile."""
-    functions = [in_slices(step.of_list(has_keys)) for step in steps]
+    """Each step ends before the next begins."""
+    functions = [_in_slices(step.of_list(has_keys)) for step in steps]
 
     def run(records: list[Any]) -> Iterator[list[Any]]:
         for function in functions:
-            parts, records = function(records), []
-            for part in parts:
-                records += part
-                yield []
+            records = yield from _joined(function(records))
         yield records
 
     return run
@@ -237,7 +243,7 @@ class Reduction(functools.partial[Any]):
 def fuse_in_pieces(steps: Sequence[Step], *, has_keys: bool, share_objects: bool = False) -> InPieces:
     """Like `fuse`, but the results of a `flat_map` never have to be in memory together."""
     at = next((at for at, step in enumerate(steps) if step.kind == "flat_map" and step.can_be_split), len(steps))
-    before = _step_by_step(steps[:at], has_keys) if share_objects else in_slices(fuse(steps[:at], has_keys=has_keys))
+    before = _step_by_step(steps[:at], has_keys) if share_objects else _in_slices(fuse(steps[:at], has_keys=has_keys))
     if at > 0 and isinstance(steps[0].function, Reduction):
         before = steps[0].function.ahead_of(before, has_keys)
     if at == len(steps):
@@ -298,7 +304,7 @@ def _caught(failure: _RecordFailed) -> Failed:
 def fuse_by_record(steps: Sequence[Step], *, has_keys: bool) -> InPieces:
     """Like `fuse`, but returns a list of results for each record. Empty pieces give the engine control while it has many."""
     functions, slices = [step.of_list(has_keys) for step in steps], _slicer()
-    ways = [(function, in_slices(function)) for function in functions]
+    ways = [(function, _in_slices(function)) for function in functions]
 
     def run(records: list[Any]) -> Iterator[list[Any]]:
         for part in slices(records):
@@ -306,13 +312,7 @@ def fuse_by_record(steps: Sequence[Step], *, has_keys: bool) -> InPieces:
             for record in part:
                 made = [record]
                 for at_once, in_pieces in ways:
-                    if len(made) <= _SHORT_GROUP:
-                        made = at_once(made)
-                        continue
-                    pieces, made = in_pieces(made), []
-                    for piece in pieces:
-                        made += piece
-                        yield []
+                    made = at_once(made) if len(made) <= _SHORT_GROUP else (yield from _joined(in_pieces(made)))
                 results.append(made)
             yield results
 

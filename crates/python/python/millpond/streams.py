@@ -90,7 +90,7 @@ class DStream(Outside[T], Collecting[T], Generic[T]):
         checked(function, "map")
 
         def bind(one: Versioned[Any]) -> _functions.InPieces:
-            return _functions.in_slices(_functions.fuse([_functions.Step("map", lambda record: function(one, record), False)]))
+            return _functions.fuse_in_pieces([_functions.Step("map", lambda record: function(one, record), False)], has_keys=True)
 
         return self._with_model(model, bind)
 
