@@ -108,8 +108,7 @@ pub(crate) fn batch_of(cursor: Option<Cursor>) -> u64 {
 /// Creates an output topic on the shared broker.
 pub(crate) fn topic(partitions: u32) -> String {
     let topic = unique_name("out");
-    // Otherwise the broker deletes records with old timestamps at its next check.
-    KafkaBroker::shared().create_topic(&topic, partitions, &[("retention.ms", "-1")]).expect("a topic");
+    KafkaBroker::shared().create_topic(&topic, partitions, &[]).expect("a topic");
     topic
 }
 

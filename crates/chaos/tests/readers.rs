@@ -17,8 +17,7 @@ fn values(records: &[millpond_chaos::Record]) -> Vec<String> {
 fn what_is_written_is_read_back_unchanged() {
     let broker = KafkaBroker::shared();
     let topic = unique_name("unchanged");
-    // Otherwise the broker deletes records with old timestamps at its next check.
-    broker.create_topic(&topic, 2, &[("retention.ms", "-1")]).unwrap();
+    broker.create_topic(&topic, 2, &[]).unwrap();
     let mut producer = Producer::new(broker.bootstrap_servers()).unwrap();
     let full =
         Outgoing::value("v").key("k").header("n", "1").header("n", "2").partition(1).timestamp_ms(1_700_000_000_000);

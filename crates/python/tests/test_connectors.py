@@ -59,7 +59,7 @@ def test_the_payments_example_survives_a_kill_and_sets_bad_records_aside(brokers
 
 
 def test_whole_records_are_read_and_keys_tombstones_and_event_times_are_written(brokers, tmp_path):
-    create(brokers, "whole", "stamped", settings={"retention.ms": "-1"})
+    create(brokers, "whole", "stamped")
     produce(brokers, "whole", [b"\xff", None], partition=0, key="k", timestamp=1_800_000_000_000 - 10**11, headers={"h": b"1"})
     app, seen = mp.StreamingContext("whole", directory=tmp_path, batch_interval=0.05), []
     records = app.source("in", mp.KafkaSource(brokers, "whole"), mp.KafkaRecord)

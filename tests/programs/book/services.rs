@@ -45,8 +45,7 @@ fn start_with_kafka(page: &str, replacements: &str) -> (TempDir, Program) {
     let servers = broker.bootstrap_servers();
     TOPICS.call_once(|| {
         for (topic, partitions) in [("lines", 2), ("copy", 1), ("counts", 1), ("payments", 1), ("alerts", 1)] {
-            // Otherwise the broker deletes records with old timestamps at its next check.
-            broker.create_topic(topic, partitions, &[("retention.ms", "-1")]).unwrap();
+            broker.create_topic(topic, partitions, &[]).unwrap();
         }
         let mut producer = Producer::new(servers).unwrap();
         producer.produce("lines", (0..2000).map(|n| Outgoing::value("to be").partition(n % 2))).unwrap();

@@ -37,7 +37,11 @@ impl KafkaBroker {
         static SHARED: OnceLock<Result<KafkaBroker>> = OnceLock::new();
         let start = || match std::env::var_os(VARIABLE) {
             Some(data) => KafkaBroker::attach(Path::new(&data)),
-            None => KafkaBroker::builder().start().map(|broker| KafkaBroker { is_shared: true, ..broker }),
+            // Tests write records with old timestamps, which the broker would delete at its next check.
+            None => {
+                let started = KafkaBroker::builder().setting("log.retention.ms", "-1").start();
+                started.map(|broker| KafkaBroker { is_shared: true, ..broker })
+            }
         };
         match SHARED.get_or_init(start) {
             Ok(broker) => broker,
