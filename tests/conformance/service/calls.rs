@@ -222,6 +222,29 @@ fn effects_that_always_fail_hold_up_no_other_key_also_after_a_recovery_and_a_kil
 }
 
 #[test]
+fn a_key_whose_effect_fails_only_after_its_requests_have_filled_the_limit_holds_up_no_other() {
+    static FAILS: AtomicU64 = AtomicU64::new(0);
+    let charge = |call: Call<u64, u64>| async move {
+        while call.key == 100 && FAILS.load(SeqCst) == 0 {
+            tokio::time::sleep(milliseconds(1)).await;
+        }
+        if call.key == 100 { Err("no answer") } else { Ok(()) }
+    };
+    let bench = Bench::new();
+    let pipeline = |pairs: Pairs<'_>| {
+        let outcomes = pairs.call_after_commit("charge", calls().max_open(3), charge);
+        outcomes.map(|(call, _)| call.request).sink("out", bench.collection.sink());
+    };
+    let life = Life::start(&bench, &pipeline);
+    let charged = |count| until("a charge", || output::<u64>(&life.batch(&[]).bench.collection, "out").len() == count);
+    life.batch(&[(100, 0), (100, 0), (100, 0), (100, 0), (100, 0), (1, 1)]);
+    charged(1);
+    assert_eq!(life.batch(&[(2, 2)]).running.progress().records, 6);
+    FAILS.store(1, SeqCst);
+    charged(2);
+}
+
+#[test]
 fn an_accepted_replay_keeps_the_effects_that_were_committed_with_their_ids() {
     let (bench, server) = (Bench::new(), Server::default());
     let pipeline = |pairs: Pairs<'_>| server.charge(pairs, calls()).sink("out", bench.collection.sink());

@@ -88,7 +88,7 @@ pub(crate) struct Caller<I> {
     /// Number of active calls that are in trouble.
     failing: usize,
     /// When the service has last answered a call.
-    answered: Option<Instant>,
+    pub(super) answered: Option<Instant>,
     warned: Option<Instant>,
     /// When a blocked runtime was reported.
     blocked: Option<Instant>,
@@ -175,14 +175,11 @@ impl<I> Caller<I> {
         self.waiting.is_empty() && self.active.is_empty() && self.rested.is_empty()
     }
 
-    /// Counts the calls that fail although the service has answered another one since they began. The requests `behind` one count
-    /// only after an answer since its failure: every outage finds some calls under way, and would let their queues grow.
-    pub(super) fn stuck(&self, behind: impl Fn(&I) -> usize) -> usize {
-        let requests = |call: &Active<I>| {
-            let (failed, answered) = (call.failing_since?, self.answered?);
-            (call.began < answered).then(|| 1 + if failed < answered { behind(&call.id) } else { 0 })
-        };
-        self.active.values().chain(self.rested.values()).filter_map(requests).sum()
+    /// Returns the calls that fail although the service has answered another one since they began, each with its first failure.
+    pub(super) fn stuck(&self) -> impl Iterator<Item = (&I, Instant)> {
+        let overtaken =
+            self.active.values().chain(self.rested.values()).filter(|call| Some(call.began) < self.answered);
+        overtaken.filter_map(|call| Some((&call.id, call.failing_since?)))
     }
 
     /// Returns whether calls give up their places during pauses, because some may fail for ever.
@@ -206,6 +203,8 @@ impl<I> Caller<I> {
 
     fn count(&mut self, now: Instant) {
         self.counted = Some(now);
+        let mut begun = self.active.values().filter_map(|call| call.running.as_ref()?.first_polled.get());
+        self.stalled.take_if(|since| begun.any(|began| *began > *since));
         let open = self.waiting.len() + self.active.len() + self.rested.len() + self.queued;
         let oldest = self.active.values().chain(self.rested.values()).map(|call| call.began).min();
         self.report(|figures| (figures.open, figures.oldest, figures.stalled) = (open, oldest, self.stalled));
@@ -329,6 +328,7 @@ impl<I> Caller<I> {
     }
 
     fn end(&mut self, call: Active<I>) -> I {
+        self.stalled = None;
         self.set_failing(self.failing - usize::from(call.failing_since.is_some()));
         if self.is_idle() {
             self.count(Instant::now());

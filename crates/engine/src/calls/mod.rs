@@ -15,7 +15,7 @@ use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
 pub(crate) use caller::{Caller, Figures, Job, Signals};
-pub(crate) use sender::{Request, Sender};
+pub(crate) use sender::{Request, Sender, excusable};
 
 /// Maximum of [`Calls::in_flight`].
 const MOST_IN_FLIGHT: usize = 100_000;
@@ -102,7 +102,7 @@ impl Calls {
 
     /// Sets the number of requests of `call_after_commit` without an outcome at which the sources are held back. Default: 10,000.
     ///
-    /// Up to 100,000 requests do not count: calls that fail while the service answers others, the requests behind them, and those
+    /// Requests of up to 32 MiB in all do not count: calls that fail while the service answers others, the requests behind them, and those
     /// that were open at the start.
     ///
     /// ```

@@ -2,6 +2,7 @@
 
 use std::collections::hash_map::Entry;
 use std::collections::{HashMap, VecDeque};
+use std::iter::once;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::task::Waker;
@@ -17,8 +18,32 @@ use super::{Caller, Calls, Job, Signals};
 
 /// Names a call by its encoded key and its id.
 type Address = (Vec<u8>, String);
-pub(crate) type Request = (Address, Job);
 type Outcome = Result<(Address, Vec<u8>)>;
+
+/// Maximum size of the requests that do not count for `max_open`. They stay in memory, and those of a key are one value of the state.
+const EXCUSED_BYTES: usize = 32 << 20;
+/// What a request takes beside its encoded value.
+const REQUEST_BYTES: usize = 256;
+
+pub(crate) struct Request {
+    pub(crate) address: Address,
+    pub(crate) job: Job,
+    /// Of its encoded value.
+    pub(crate) bytes: usize,
+}
+
+/// The requests of a key.
+struct Line {
+    /// The size of the one whose call is under way.
+    first_bytes: usize,
+    /// Each with its arrival.
+    later: VecDeque<(Instant, Request)>,
+}
+
+/// Returns how many requests of these sizes may stay open without counting for `max_open`.
+pub(crate) fn excusable(sizes: impl Iterator<Item = usize>) -> usize {
+    sizes.scan(EXCUSED_BYTES, |left, bytes| left.checked_sub(REQUEST_BYTES + bytes).map(|rest| *left = rest)).count()
+}
 
 /// Dropping it cancels its calls, and waits for the thread.
 pub(crate) struct Sender {
@@ -50,7 +75,7 @@ impl Sender {
         Ok(Sender { running: Some((requests, thread)), outcomes, stuck })
     }
 
-    /// Returns the number of calls that fail while others succeed, with the requests that wait behind them.
+    /// Returns the number of calls that fail while others succeed, with the requests that wait behind them, as far as they are [`excusable`].
     pub(crate) fn stuck(&self) -> usize {
         self.stuck.load(Ordering::Relaxed)
     }
@@ -72,43 +97,65 @@ impl Drop for Sender {
     }
 }
 
+/// Counts the requests that no outage explains. An outage finds some calls under way too, so what has joined their lines since the
+/// last answer counts only if the call had failed before it.
+fn count_stuck(caller: &Caller<Address>, lines: &HashMap<Vec<u8>, Line>) -> usize {
+    excusable(caller.stuck().flat_map(|((key, _), failed)| {
+        let Line { first_bytes, later } = &lines[key];
+        let overtaken = later.iter().take_while(move |(arrived, _)| Some(failed.min(*arrived)) < caller.answered);
+        once(*first_bytes).chain(overtaken.map(|(_, request)| request.bytes))
+    }))
+}
+
 fn send(
     mut caller: Caller<Address>,
     inbox: &Receiver<Request>,
     report: &dyn Fn(Outcome),
     stuck: &AtomicUsize,
 ) -> Result<()> {
-    // For each key that has a call, the requests after it.
-    let mut later = HashMap::<Vec<u8>, VecDeque<Request>>::new();
-    let mut count_at = Instant::now();
+    let (mut lines, mut count_at) = (HashMap::<Vec<u8>, Line>::new(), Instant::now());
     loop {
-        if caller.is_idle() || Instant::now() >= count_at {
-            stuck.store(caller.stuck(|(key, _)| later.get(key).map_or(0, VecDeque::len)), Ordering::Relaxed);
-            count_at = Instant::now() + COUNT_EVERY;
+        let now = Instant::now();
+        if caller.is_idle() || now >= count_at {
+            stuck.store(count_stuck(&caller, &lines), Ordering::Relaxed);
+            count_at = now + COUNT_EVERY;
         }
         match if caller.is_idle() { inbox.recv().map_err(Into::into) } else { inbox.try_recv() } {
-            Ok((address, job)) => match later.entry(address.0.clone()) {
-                Entry::Occupied(queue) => {
-                    queue.into_mut().push_back((address, job));
+            Ok(request) => match lines.entry(request.address.0.clone()) {
+                Entry::Occupied(line) => {
+                    line.into_mut().later.push_back((now, request));
                     caller.queued += 1;
                 }
                 Entry::Vacant(free) => {
-                    free.insert(VecDeque::new());
-                    caller.add(address, job);
+                    free.insert(Line { first_bytes: request.bytes, later: VecDeque::new() });
+                    caller.add(request.address, request.job);
                 }
             },
             Err(TryRecvError::Disconnected) => return Ok(()),
             Err(TryRecvError::Empty) => {
                 let Some((address, result)) = caller.step()? else { continue };
-                match later.get_mut(&address.0).and_then(VecDeque::pop_front) {
-                    Some((next, job)) => {
-                        caller.add(next, job);
+                match lines.get_mut(&address.0).and_then(|line| Some((line.later.pop_front()?.1, line))) {
+                    Some((next, line)) => {
+                        line.first_bytes = next.bytes;
+                        caller.add(next.address, next.job);
                         caller.queued -= 1;
                     }
-                    None => drop(later.remove(&address.0)),
+                    None => drop(lines.remove(&address.0)),
                 }
                 report(Ok((address, result)));
             }
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn excused_requests_fit_into_one_value_of_the_state() {
+        assert_eq!(excusable([1 << 20; 100].into_iter()), 31);
+        assert_eq!(excusable(std::iter::repeat(0)), 131_072);
+        assert_eq!(excusable([7; 3].into_iter()), 3);
     }
 }

@@ -166,6 +166,20 @@ mod tests {
     }
 
     #[test]
+    fn a_runtime_that_has_begun_the_last_call_does_not_hang_after_that_is_given_up() {
+        let (shown, (spawned, attempts)) = (StatusSnapshot::default(), crossbeam_channel::unbounded());
+        let calls = Calls::with_spawner(move |attempt| drop(spawned.send(attempt)));
+        let calls = calls.timeout(Duration::from_millis(1)).retry_for(Duration::ZERO);
+        let mut caller = Caller::new(&"risk".into(), &calls, &shown.signals);
+        caller.add((), Box::new(|| Box::pin(std::future::pending())));
+        let hangs = || shown.hang(Instant::now() + 2 * HUNG).is_some();
+        assert!((0..6000).any(|_| caller.step().unwrap().is_none() && hangs()));
+        let mut attempt = attempts.recv().unwrap();
+        assert!(attempt.as_mut().poll(&mut Context::from_waker(Waker::noop())).is_pending());
+        assert!((0..6000).any(|_| caller.step().unwrap().is_some()) && !hangs());
+    }
+
+    #[test]
     fn an_outage_does_not_hide_a_function_that_hangs() {
         let shown = StatusSnapshot { away: Some(("sink `out`".into(), 0)), overdue: HUNG, ..StatusSnapshot::default() };
         shown.signals.watch.during(BatchTime::from_ms(1000), || {

@@ -18,7 +18,8 @@ use xxhash_rust::xxh3::xxh3_128;
 use super::{AfterCommit, DueCalls, Outside, each_batch, json};
 use crate::answers::Kind;
 use crate::calls::{
-    Call, CallFailed, Calls, Job, Request, Sender, Signals, changed_type, decode_result, encode_failure, jobs,
+    Call, CallFailed, Calls, Job, Request, Sender, Signals, changed_type, decode_result, encode_failure, excusable,
+    jobs,
 };
 use crate::rdd::{Key, Rdd, RddEnv, Skipped, Value};
 use crate::stream::graph::ANY_SLIDE;
@@ -26,8 +27,6 @@ use crate::stream::state::KeyedState;
 use crate::stream::{DStream, Readable};
 
 const KIND: &str = "call_after_commit";
-/// Maximum number of requests that do not count for `max_open`. They stay in memory.
-const MOST_EXCUSED: usize = 100_000;
 
 /// The requests of a key that have no outcome yet, with their ids, oldest first.
 type Open<R> = VecDeque<(String, R)>;
@@ -143,21 +142,23 @@ impl<K: Key + Clone, R: Value> Effects<K, R> {
                 }
             }
         }
-        let mut requests = Vec::new();
+        let (mut requests, of_requests) = (Vec::new(), Codec::<R>::new());
         let resumes = is_live && !self.outbox.lock().is_resumed;
         for partition in state.iter_mut().filter(|_| resumes) {
             partition.visit_all(|row| {
                 for (id, request) in row.get().into_iter().flatten().cloned() {
-                    requests.push(self.request(row.key(), Call { id, key: codec::decode(row.key())?, request }));
+                    let (mut encoded, key) = (Vec::new(), codec::decode(row.key())?);
+                    of_requests.encode_stable(&request, &mut encoded)?;
+                    requests.push(self.request(row.key(), &encoded, Call { id, key, request }));
                 }
                 Ok::<_, Error>(())
             })?;
         }
-        let resumed = requests.len();
-        for ((key, _), call) in self.with_ids(env.batch, records)? {
+        let inherited = excusable(requests.iter().map(|request| request.bytes));
+        for ((key, encoded), call) in self.with_ids(env.batch, records)? {
             let open = open_of(&mut state, env, &key)?;
             open.get_or_insert_default().push_back((call.id.clone(), call.request.clone()));
-            requests.extend(is_live.then(|| self.request(&key, call)));
+            requests.extend(is_live.then(|| self.request(&key, &encoded, call)));
         }
         state.iter_mut().try_for_each(|partition| partition.commit_task())?;
         let mut outbox = self.outbox.lock();
@@ -165,9 +166,9 @@ impl<K: Key + Clone, R: Value> Effects<K, R> {
             if outbox.sender.is_none() {
                 outbox.sender = Some(Sender::start(&self.name, &self.outbox.calls, &self.outside.signals)?);
             }
-            requests.retain(|((_, id), _)| !outbox.sent.contains(id));
+            requests.retain(|request| !outbox.sent.contains(&request.address.1));
             (outbox.is_resumed, outbox.open) = (true, outbox.sent.len());
-            outbox.inherited.get_or_insert(resumed);
+            outbox.inherited.get_or_insert(inherited);
         }
         outbox.open += requests.len();
         outbox.uncommitted.extend(requests.into_iter().map(|request| (batch, request)));
@@ -211,8 +212,8 @@ impl<K: Key + Clone, R: Value> Effects<K, R> {
         Ok(())
     }
 
-    fn request(&self, key: &[u8], call: Call<K, R>) -> Request {
-        ((key.to_vec(), call.id.clone()), (self.job)(call))
+    fn request(&self, key: &[u8], encoded: &[u8], call: Call<K, R>) -> Request {
+        Request { address: (key.to_vec(), call.id.clone()), job: (self.job)(call), bytes: encoded.len() }
     }
 
     /// Gives the batch the results that have arrived.
@@ -361,7 +362,7 @@ impl OutboxState {
     }
 
     fn excused(&self) -> usize {
-        self.sender.as_ref().map(Sender::stuck).max(self.inherited).unwrap_or(0).min(MOST_EXCUSED)
+        self.sender.as_ref().map(Sender::stuck).max(self.inherited).unwrap_or(0)
     }
 }
 
@@ -375,7 +376,7 @@ impl AfterCommit for Outbox {
     fn committed(&self, batch: BatchTime) {
         if let OutboxState { sender: Some(sender), uncommitted, sent, .. } = &mut *self.lock() {
             for (_, request) in uncommitted.extract_if(.., |(of, _)| *of <= batch) {
-                sent.insert(request.0.1.clone());
+                sent.insert(request.address.1.clone());
                 sender.send(request);
             }
         }
