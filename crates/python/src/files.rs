@@ -203,6 +203,10 @@ impl DecodeRow for Rows {
         self.fields[field].has_default && !self.fields[field].is_derived
     }
 
+    fn is_record(&self, row: Row<'_>) -> bool {
+        self.read(row).is_ok()
+    }
+
     fn decode_row(&self, row: Result<Row<'_>, String>, record: &RecordRef<'_>) -> Result<Datum, String> {
         let value = row.and_then(|row| self.read(row)).unwrap_or_else(|reason| documents::marked(record, &reason));
         Ok(documents::with_origin(&value, record))

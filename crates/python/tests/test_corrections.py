@@ -9,10 +9,10 @@ from datetime import date
 
 import millpond as mp
 import pytest
-from conftest import until
+from conftest import lines_in, until
 from folders import Folder, row, values
 
-Sale = row(id=int, cents=int)
+Sale, Item = row(id=int, cents=int), row(item=str, cents=int)
 BROKEN, MENDED = "id,cents\n1,5\n2,x\n3,7\n", "id,cents\n1,5\n2,6\n3,7\n"
 SALES = [(1, 5), (2, 6), (3, 7)]
 ALL = sys.maxsize
@@ -246,3 +246,15 @@ def test_skipped_rows_are_reported_for_each_file(folder, caplog, content, record
 def test_an_unclosed_quote_counts_its_lines_beyond_the_limit_of_a_record(folder):
     folder.put('id,cents\n1,"5\n' + "2,6\n" * 500)
     assert len(folder.copy(Sale, skip_malformed=True, line_limit_bytes=100)) + folder.malformed == 501
+
+
+def test_a_row_of_totals_stops_the_edition_unless_it_is_malformed_anyway(folder):
+    stops(folder.put("item,cents\ntea,5\nTotal,5\n"), "line 3 may be a row of totals", Item)
+    folder.put("item,cents\ntea,5\nTotal,\n")
+
+    def build(app):
+        _, failed = app.source("in", folder.source(), Item).split_errors()
+        failed.map(lambda one: one.record).sink("out", mp.FileSink(folder.home / "out"))
+
+    folder.run(build, lambda: lines_in(folder.home / "out"))
+    assert lines_in(folder.home / "out") == ["Total,"]

@@ -94,7 +94,10 @@ impl<D: DecodeRow> DecodePiece<D::Item> for Rows<D> {
             }
             match self.decoder.decode_row(row, &record.for_decoder(&path, &text)) {
                 Ok(item) => {
-                    if table.as_ref().is_ok_and(|table| table.is_total(&text)) {
+                    if let Ok(table) = table
+                        && table.is_total(&text)
+                        && table.row(&text).is_ok_and(|row| self.decoder.is_record(row))
+                    {
                         let what = format!("line {} may be a row of totals", record.line.unwrap_or_default());
                         piece.raise(Doubts::here(), Doubt::TOTAL_ROW, &what)?;
                     }

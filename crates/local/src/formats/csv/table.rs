@@ -30,6 +30,11 @@ pub trait DecodeRow: Send + Sync + 'static {
         true
     }
 
+    /// Returns whether a decoded row is a record, and not marked as malformed for a later step.
+    fn is_record(&self, _row: Row<'_>) -> bool {
+        true
+    }
+
     /// Each error is the reason why the record is malformed.
     fn decode_row(&self, row: Result<Row<'_>, String>, record: &RecordRef<'_>) -> Result<Self::Item, String>;
 }
