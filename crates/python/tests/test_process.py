@@ -126,6 +126,7 @@ def test_an_uncaught_error_ends_a_service_with_its_code(start, edition, environm
     assert failed.wait() == 70 and "millpond.errors.TaskFailed" in failed.said(), failed.said()
     refused = start(app.replace('"app"', '"other"') + COUNT + RUN, **environment)
     assert refused.wait() == 78, refused.said()
+    assert start(app.replace("0.05", "0.05, memory_bytes=512"), **environment).wait() == 78
     caught = f"{app}words.map(int).print()\ntry: app.run()\nexcept mp.Error: raise KeyError\n"
     assert start(caught, **environment).wait() == 1
 

@@ -111,6 +111,8 @@ class StreamingContext:
         log_segment_bytes: int | None = None,
         retained_checkpoints: int | None = None,
     ) -> None:
+        if edition != 1 or "NOTIFY_SOCKET" in os.environ:
+            _process.exit_with_codes()
         if state_backend not in (None, "rocksdb", "memory"):
             raise ValueError(f"state_backend must be 'rocksdb' or 'memory', but it is {state_backend!r}")
         if isinstance(memory_bytes, int) and memory_bytes < 2048:
@@ -399,11 +401,9 @@ class StreamingContext:
         """Runs until Ctrl-C or SIGTERM, then commits what was received and returns. A second signal ends it at once, like a crash.
 
         `ready` is called when `Running.await_ready` would return. If the application stops with an error, this raises it.
-        Under systemd, it reports when it is ready and when it stops, and gives signs of life. There, and with edition 2,
-        an `Error` that nothing catches ends the process with its `exit_code`.
+        Under systemd with `Type=notify`, it reports when it is ready and when it stops, and gives signs of life. There, and with
+        edition 2, an `Error` that nothing catches ends the process with its `exit_code`.
         """
-        if self._settings["edition"] != 1 or "NOTIFY_SOCKET" in os.environ:
-            _process.exit_with_codes()
         running, signals, events = self.start(), list[int](), SimpleQueue[str]()
 
         def on_signal(number: int, _: object) -> None:
