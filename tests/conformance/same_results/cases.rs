@@ -111,20 +111,28 @@ fn a_missing_task_holds_back_only_what_is_computed_over_all_tasks() {
 }
 
 #[test]
-fn what_a_batch_sends_is_in_one_window_although_one_task_reads_it_later() {
-    // The task of key 7 needs two batches to read its records, and the other task one.
-    let mut app = Application::new(2, 40, |pairs, out| {
-        let many = |(key, one)| (0..if key == 7 { 60 } else { 1 }).map(move |_| (key, one));
-        let pairs = pairs.flat_map(move |_| (0..10).map(|key| (key, 1)).flat_map(many)).shuffle("keys");
-        summed(pairs.window("slides", seconds(1), seconds(1)), out, |pairs| pairs)
-    });
-    app.start(0..2);
-    app.tick(2);
-    app.write([(0, 0)]);
-    app.tick_until("all records", || app.output("out").iter().map(|sum| sum.1).sum::<u64>() == 69);
-    let lags =
-        app.running.values().flat_map(|(running, _)| running.doubts()).any(|it| it.doubt == Doubt::LAGGING_SHUFFLE);
-    assert!(app.output("out").len() == 1 || lags, "{:?}", app.output("out"));
+fn doubt_uneven_arrival() {
+    let ways: [fn(millpond::Builder) -> millpond::Builder; 3] =
+        [|it| it, |it| it.edition(2), |it| it.edition(2).allow(Doubt::UNEVEN_ARRIVAL, "keys")];
+    for (settings, shown) in ways.into_iter().zip([Some(false), None, Some(true)]) {
+        // The task of key 7 needs two batches to read its records, and the other task one.
+        let mut app = Application::new(2, 40, |pairs, out| {
+            let many = |(key, one)| (0..if key == 7 { 60 } else { 1 }).map(move |_| (key, one));
+            let pairs = pairs.flat_map(move |_| (0..10).map(|key| (key, 1)).flat_map(many)).shuffle("keys");
+            summed(pairs.window("slides", seconds(1), seconds(1)), out, |pairs| pairs)
+        });
+        app.settings = settings;
+        app.start(0..2);
+        app.tick(2);
+        app.write([(0, 0)]);
+        app.tick_until("all records", || app.output("out").iter().map(|sum| sum.1).sum::<u64>() == 69);
+        let raised = Vec::from_iter(app.running.values().flat_map(|(running, _)| running.doubts()));
+        let found = |doubt| raised.iter().find(|raised| raised.doubt == doubt).map(|raised| raised.is_allowed);
+        assert_eq!(found(Doubt::UNEVEN_ARRIVAL), shown);
+        // The clock can run ahead of a fetch.
+        let may_differ = shown.or(found(Doubt::LAGGING_SHUFFLE)).is_some();
+        assert!(app.output("out").len() == 1 || may_differ, "{:?}", app.output("out"));
+    }
 }
 
 #[test]

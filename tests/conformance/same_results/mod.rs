@@ -57,6 +57,7 @@ struct Application {
     clock: Arc<ManualClock>,
     /// Records per batch, for the input and for each shuffle.
     rate: u64,
+    settings: fn(millpond::Builder) -> millpond::Builder,
     input: Clicks,
     out: Collection,
     program: Arc<Program>,
@@ -79,6 +80,7 @@ impl Application {
             storage: storage(count),
             clock: Arc::new(ManualClock::at_ms(1_005_000)),
             rate,
+            settings: |builder| builder,
             input: Clicks::of((0..PARTITIONS).map(|number| format!("in-{number}"))),
             out: Collection::new(),
             program: Arc::new(program),
@@ -88,7 +90,7 @@ impl Application {
     fn builder(&self, machine: &TempDir) -> millpond::Builder {
         let builder = StreamingContext::builder(&id_of(&self.storage)).directory(machine.path());
         let rate = Backpressure::estimators(|_, _| Ok(Box::new(Unchanged))).initial_rate(self.rate as f64);
-        builder
+        (self.settings)(builder)
             .clock(self.clock.clone())
             .state_backend(StateBackend::Memory)
             .threads(1)

@@ -221,6 +221,32 @@ fn pushes_through_both_processes_keep_their_order_by_key_and_either_reads_them_o
 }
 
 #[test]
+fn processed_waits_for_a_shuffle_that_holds_the_records_of_a_window() {
+    let (shop, keys) = (Shop::new("shop"), keys());
+    let both = [0, 1].map(|task| {
+        let ((pusher, source), out) = (channel::<Pair>(), shop.out.clone());
+        let source = source.through(shop.topic.clone());
+        let process = shop.start(
+            task,
+            |builder| builder.peers(ANY_PORT, TOKEN),
+            move |graph| {
+                let pairs = graph.source("in", source.clone()).shuffle("keys");
+                pairs.clone().fold_state("sums", 0, add).sink("out", out.sink());
+                let slides = pairs.window("slides", milliseconds(50), milliseconds(50)).gather("all");
+                slides.reduce_by_key(add).sink("slides-out", out.sink());
+            },
+        );
+        (process.unwrap(), pusher)
+    });
+    for (sum, (process, pusher)) in (1..).zip(&both) {
+        keys.iter().for_each(|key| pusher.push_blocking((key.clone(), 1)).unwrap());
+        block_on(process.processed(LIMIT)).unwrap();
+        let sums = process.state::<String, u64>("sums").unwrap();
+        assert_eq!(sums.get_many(&keys).unwrap(), vec![Some(sum); keys.len()]);
+    }
+}
+
+#[test]
 fn peers_need_the_same_token() {
     let shop = Shop::new("shop");
     let start = |task, token| shop.appending(task, |builder| builder.peers(ANY_PORT, token)).map(|both| both.0);

@@ -98,7 +98,8 @@ fn answer(running: &Running, question: &Question, limit: Duration) -> Result<Ans
 
 impl RunningCluster {
     /// Waits until all pushes that any process has acknowledged so far are committed, also behind shuffles. Reads of state then
-    /// include them. It takes one or two batches, and as many again for each shuffle in a row. Returns the newest of their times.
+    /// include them. It takes one or two batches, and as many again for each shuffle in a row, or longer if a
+    /// shuffle holds the records for a window. Returns the newest of their times.
     ///
     /// ```
     /// # async fn f(running: millpond::RunningCluster, pusher: millpond::source::Pusher<u64>) -> millpond::Result<()> {

@@ -50,7 +50,7 @@ impl Barriers {
                 && inputs.catch_up.done >= *round
                 && inputs.oldest_unplanned().is_none_or(|oldest| oldest >= *log_end)
             {
-                barrier.batch = Some(machine.planned);
+                barrier.batch = Some(machine.planned + inputs.catch_up.hold);
             }
             if let Some(batch) = barrier.batch.filter(|batch| *batch <= machine.committed) {
                 barrier.readable.iter().for_each(|state| state.show_no_older_than(batch));

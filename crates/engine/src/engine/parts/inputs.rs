@@ -118,7 +118,7 @@ impl Inputs {
         manifest: &Manifest,
         saved_records: u64,
     ) -> Self {
-        let catch_up = catch_up::CatchUp::of(parts);
+        let catch_up = catch_up::CatchUp::of(parts, settings.batch_interval);
         let mut sources = std::mem::take(&mut parts.sources);
         for source in &mut sources {
             settings.align_ms.into_iter().for_each(|limit_ms| source.expect_use(Use::Aligned(limit_ms)));

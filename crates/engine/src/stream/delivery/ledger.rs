@@ -10,7 +10,7 @@ use super::label::Sender;
 /// same batch, and so into the same window.
 const RETURN_MS: u64 = 3000;
 /// The time that a commit and a fetch may take before a reader counts as lagging.
-const LAG_MS: u64 = 1000;
+pub(super) const LAG_MS: u64 = 1000;
 
 /// What a shuffle has received and not delivered (docs/formats-state.md).
 #[derive(Debug, Default, Serialize, Deserialize)]

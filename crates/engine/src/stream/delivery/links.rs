@@ -151,6 +151,11 @@ impl Links {
         self.0[shuffle].has_rounds
     }
 
+    /// Returns whether the readers of a shuffle must deliver a batch at the same time, because it feeds a window with rounds.
+    pub(super) fn is_simultaneous(&self, shuffle: usize) -> bool {
+        self.group(shuffle).is_some() && !self.has_rounds(shuffle) && self.readers(shuffle) > 1
+    }
+
     /// Returns whether a stream is computed once for each round.
     pub(super) fn is_in_rounds(&self, stream: &Lineage) -> bool {
         let depths = || stream.nearest.iter().map(|shuffle| self.depth(*shuffle)).collect::<BTreeSet<_>>();

@@ -2,6 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, PoisonError, RwLock, RwLockReadGuard, RwLockWriteGuard};
+use std::time::Duration;
 
 use millpond_connector::cluster::Shuffled;
 use millpond_connector::doubt::{Doubt, Doubts};
@@ -10,7 +11,7 @@ use millpond_connector::rules::Rules;
 use millpond_connector::time::BatchTime;
 
 use super::label::unlabelled;
-use super::ledger::{self, Member};
+use super::ledger::{self, LAG_MS, Member};
 use super::links::{Lineage, Links};
 use crate::exec::Task;
 use crate::rdd::{Compute, Feed, Out, Rdd, RddEnv, in_chunks};
@@ -34,6 +35,14 @@ pub(crate) struct Shuffles {
 pub(super) struct Wiring {
     pub(super) links: Links,
     pub(super) ends: Vec<Ends>,
+}
+
+impl Wiring {
+    /// Returns whether a shuffle holds each batch until all its readers can have it.
+    fn holds(&self, shuffle: usize, doubts: &Doubts) -> bool {
+        self.links.is_simultaneous(shuffle)
+            && doubts.at(&*self.ends[shuffle].inbox.shuffle).prevents(Doubt::UNEVEN_ARRIVAL)
+    }
 }
 
 /// The source and the sink of a shuffle.
@@ -64,6 +73,13 @@ impl Shuffles {
 
     pub(super) fn rewire(&self) -> RwLockWriteGuard<'_, Wiring> {
         self.wiring.write().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Returns for how long a shuffle may hold what it has read.
+    pub(crate) fn hold(&self, interval: Duration, doubts: &Doubts) -> Duration {
+        let wiring = self.wiring();
+        let holds = (0..wiring.ends.len()).any(|shuffle| wiring.holds(shuffle, doubts));
+        if holds { 2 * interval + Duration::from_millis(LAG_MS) } else { Duration::ZERO }
     }
 
     /// Returns the records that a shuffle delivers in a batch or a round.
@@ -101,7 +117,8 @@ impl Shuffles {
     }
 
     fn receive(&self, run: &Arc<BatchRun>) -> Result<Vec<BTreeMap<u64, Arc<Vec<Shuffled>>>>> {
-        let Wiring { links, ends } = &*self.wiring();
+        let wiring @ Wiring { links, ends } = &*self.wiring();
+        let (batch_ms, interval_ms, doubts) = (run.env.batch.as_ms(), run.env.interval_ms, Doubts::here());
         let (mut arrivals, mut limit_bytes) = (Vec::new(), CATCH_UP_BYTES);
         for Ends { source, inbox, .. } in ends {
             let records = source.rdd(run)?.collect()?;
@@ -112,17 +129,16 @@ impl Shuffles {
         for (shuffle, arrival) in arrivals.iter_mut().enumerate() {
             let group = links.group(shuffle);
             let awaited = if group.is_some() && has_labels() { links.writers(shuffle, self.tasks) } else { 0 };
+            let aligns_to_ms = wiring.holds(shuffle, &doubts).then_some(interval_ms);
+            // Like the writers, aligned readers leave out the part of an interval by which their batch times can differ.
+            let now_ms = batch_ms - aligns_to_ms.map_or(0, |interval_ms| batch_ms % interval_ms);
             // A round keeps its time, whenever it is delivered.
-            let settled_ms = match links.has_rounds(shuffle) {
-                true => u64::MAX,
-                false => run.env.batch.as_ms().saturating_sub(2 * run.env.interval_ms),
-            };
-            let aligns = links.readers(shuffle) > 1 && Rules::of_batch() >= Rules::Third;
+            let settled_ms = if links.has_rounds(shuffle) { u64::MAX } else { now_ms.saturating_sub(2 * interval_ms) };
             groups.entry(group).or_default().push(Member {
                 id: ends[shuffle].id,
                 awaited,
                 settled_ms,
-                aligns_to_ms: aligns.then_some(run.env.interval_ms),
+                aligns_to_ms,
                 ledger: &mut arrival.ledger,
             });
         }
@@ -137,13 +153,15 @@ impl Shuffles {
             complete.insert(group, senders);
         }
         let delivered = arrivals.into_iter().enumerate().map(|(shuffle, arrival)| {
-            let by_time = arrival.deliver(&complete[&links.group(shuffle)], run.env.batch.as_ms())?;
-            let Ends { id, inbox, .. } = &ends[shuffle];
-            if lagging.contains(id) && links.readers(shuffle) > 1 && by_time.values().any(|records| !records.is_empty())
-            {
+            let by_time = arrival.deliver(&complete[&links.group(shuffle)], batch_ms)?;
+            if links.is_simultaneous(shuffle) && by_time.values().any(|records| !records.is_empty()) {
+                let Ends { id, inbox, .. } = &ends[shuffle];
+                let (doubts, holds) = (doubts.at(&*inbox.shuffle), wiring.holds(shuffle, &doubts));
+                let detail = "other tasks may put their records of the same batch into another window";
+                doubts.note(Doubt::UNEVEN_ARRIVAL, u64::from(!holds), detail);
                 let detail =
                     "records arrive late in this task, and other tasks may have put theirs into an earlier window";
-                Doubts::here().at(&*inbox.shuffle).note(Doubt::LAGGING_SHUFFLE, 1, detail);
+                doubts.note(Doubt::LAGGING_SHUFFLE, lagging.contains(id).into(), detail);
             }
             Ok(by_time.into_iter().map(|(time_ms, records)| (time_ms, Arc::new(records))).collect())
         });

@@ -89,6 +89,9 @@ doubts! {
     PARTIAL_FEED "partial_feed": RefusesStart,
         "In a cluster, a feed has only the results of the tasks in its process.",
         both: "Add `.per_task()` before `publish`, or write the results to a topic.";
+    UNEVEN_ARRIVAL "uneven_arrival": SafeDefault("holds them until all tasks can have them"),
+        "Cluster tasks get the records of one batch at different times, so a window by arrival over all tasks can have only some of them.",
+        both: "Choose the edition, use event time, or `gather` before the window.";
     LAGGING_SHUFFLE "lagging_shuffle": Shown,
         "A cluster task gets shuffled records several batches late, so a window by arrival over all tasks may have them later than those of other keys.",
         both: "Use event time, or `gather` before the window.";

@@ -1,6 +1,8 @@
 //! Finds the plan that has all pushes and shuffled records which their topics had at one moment. Those who ask meanwhile share the
 //! next *round*.
 
+use std::time::Duration;
+
 use super::Inputs;
 use crate::stream::GraphParts;
 
@@ -13,15 +15,18 @@ pub(crate) struct CatchUp {
     /// The newest round whose records are in a plan, and the same for logged plans.
     reached: u64,
     pub(crate) done: u64,
+    /// How long after their plan shuffled records can be delivered.
+    pub(crate) hold: Duration,
 }
 
 impl CatchUp {
-    pub(super) fn of(parts: &GraphParts) -> Self {
+    pub(super) fn of(parts: &GraphParts, interval: Duration) -> Self {
         let is_shuffle =
             |number: &usize| parts.inboxes.iter().any(|inbox| *inbox.shuffle == **parts.sources[*number].name());
         CatchUp {
             shuffles: (0..parts.sources.len()).filter(is_shuffle).collect(),
             relayed: parts.relayed.clone(),
+            hold: parts.shuffles.as_ref().map_or(Duration::ZERO, |shuffles| shuffles.hold(interval, &parts.doubts)),
             ..CatchUp::default()
         }
     }
