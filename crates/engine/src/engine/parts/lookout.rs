@@ -142,7 +142,8 @@ mod tests {
 
     #[test]
     fn a_runtime_that_begins_no_call_hangs_and_a_service_that_is_away_does_not() {
-        let (shown, (spawned, attempts)) = (StatusSnapshot::default(), crossbeam_channel::unbounded());
+        let shown = StatusSnapshot { overdue: HUNG, ..StatusSnapshot::default() };
+        let (spawned, attempts) = crossbeam_channel::unbounded();
         let calls = Calls::with_spawner(move |attempt| drop(spawned.send(attempt))).timeout(Duration::from_millis(1));
         let mut caller = Caller::new(&"risk".into(), &calls, &shown.signals);
         caller.add((), Box::new(|| Box::pin(async { Err("it is away".into()) })));
@@ -167,7 +168,8 @@ mod tests {
 
     #[test]
     fn a_runtime_that_has_begun_the_last_call_does_not_hang_after_that_is_given_up() {
-        let (shown, (spawned, attempts)) = (StatusSnapshot::default(), crossbeam_channel::unbounded());
+        let shown = StatusSnapshot { overdue: HUNG, ..StatusSnapshot::default() };
+        let (spawned, attempts) = crossbeam_channel::unbounded();
         let calls = Calls::with_spawner(move |attempt| drop(spawned.send(attempt)));
         let calls = calls.timeout(Duration::from_millis(1)).retry_for(Duration::ZERO);
         let mut caller = Caller::new(&"risk".into(), &calls, &shown.signals);
