@@ -1,13 +1,16 @@
 """Work that is saved: batches without input, the wait during a backlog, and the scan of keys at a start."""
 
+import contextlib
 import re
+import shutil
 import signal
 import time
 from collections import namedtuple
 
 import millpond as mp
 import pytest
-from conftest import lines_in, until
+from conftest import LIMIT_SECONDS, lines_in, until
+from test_changes import psql
 from test_connectors import Reader, create, produce
 
 
@@ -71,6 +74,33 @@ def test_a_record_in_kafka_wakes_it(app, brokers, tmp_path):
         until("the record", Reader(brokers, "idle-out").read)
     # A heartbeat would have found it later.
     assert now_ms - 1000 < batch_ms(tmp_path) < now_ms + 25_000
+
+
+def test_a_pipeline_that_is_fenced_in_its_sleep_commits_nothing_when_it_wakes(postgres, tmp_path):
+    def started(directory):
+        app = mp.StreamingContext("idle", directory=directory, batch_interval=0.01, checkpoint_interval=36_000)
+        channel = mp.Channel()
+        app.source("in", channel).map(lambda word: (word,)).sink("out", mp.PostgresSink(postgres, "words"))
+        return app.start(), channel
+
+    def commit(channel, word):
+        channel.push_blocking(word)
+        until("the row", lambda: psql(postgres, f"SELECT * FROM words WHERE word = '{word}'"))
+
+    psql(postgres, "CREATE TABLE words (word text)")
+    sleeper, stale = started(tmp_path / "first")
+    commit(stale, "a")
+    await_sleep(sleeper)
+    rival, channel = started(shutil.copytree(tmp_path / "first", tmp_path / "second"))
+    with rival:
+        commit(channel, "b")
+        # A heartbeat may have woken it already.
+        with contextlib.suppress(mp.StoppedError):
+            stale.push_blocking("refused")
+        with pytest.raises(mp.Error, match="copy of this directory"):
+            sleeper.await_termination(LIMIT_SECONDS)
+        commit(channel, "c")
+    assert psql(postgres, "SELECT word FROM words ORDER BY word") == ["a", "b", "c"]
 
 
 def batch_ms(directory):
