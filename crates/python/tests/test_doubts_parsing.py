@@ -86,7 +86,7 @@ def test_unknown_parser(tmp_path):
     clock = build_clock(tmp_path)
     unpack("both-stopped", tmp_path)
     assert "doubt unknown_parser at `in`: JSON is read as in the release 72b0c910" in run(clock, tmp_path, 3)
-    assert "ConfigurationError: doubt unknown_parser" in run(clock, tmp_path, 4, "edition", status=1)
+    assert "ConfigurationError: doubt unknown_parser" in run(clock, tmp_path, 4, "edition", status=78)
     assert "unknown_parser" not in run(clock, tmp_path, 4, "edition", "allow=unknown_parser=in", "allow=number_as_duration=in")
     assert "unknown_parser" not in run(clock, tmp_path, 5, "edition", "parse_like=fdf0251")
     hosts = [line for line in lines_in(tmp_path / "out") if "192" in line]
