@@ -167,8 +167,7 @@ impl<K: Key + Clone, R: Value> Effects<K, R> {
                 outbox.sender = Some(Sender::start(&self.name, &self.outbox.calls, &self.outside.signals)?);
             }
             requests.retain(|request| !outbox.sent.contains(&request.address.1));
-            (outbox.is_resumed, outbox.open) = (true, outbox.sent.len());
-            outbox.inherited.get_or_insert(inherited);
+            (outbox.is_resumed, outbox.open, outbox.inherited) = (true, outbox.sent.len(), inherited);
         }
         outbox.open += requests.len();
         outbox.uncommitted.extend(requests.into_iter().map(|request| (batch, request)));
@@ -225,7 +224,7 @@ impl<K: Key + Clone, R: Value> Effects<K, R> {
             return Ok(());
         }
         outbox.open -= arrived.len();
-        outbox.inherited = outbox.inherited.min(Some(outbox.open));
+        outbox.inherited = outbox.inherited.min(outbox.open);
         arrived.iter().for_each(|((_, id), _)| _ = outbox.sent.remove(id));
         let entries = Vec::from_iter(arrived.iter().map(|((key, id), result)| (&key[..], &**id, &result[..])));
         self.outside.record(Kind::Outcomes, &self.name, time, write_entries(shape, &entries)).map(drop)
@@ -351,18 +350,14 @@ struct OutboxState {
     is_resumed: bool,
     uncommitted: Vec<(BatchTime, Request)>,
     open: usize,
-    /// How many requests an earlier process or sender has left, as far as that many have stayed open. Only new calls can show whether they are stuck.
-    inherited: Option<usize>,
+    /// How many requests were open at the last start or recovery, as far as that many have stayed open. Only new calls can show whether
+    /// they are stuck.
+    inherited: usize,
 }
 
 impl OutboxState {
     fn cancel(&mut self) {
-        let inherited = self.inherited.map(|_| self.excused());
-        *self = OutboxState { open: self.open, inherited, ..OutboxState::default() };
-    }
-
-    fn excused(&self) -> usize {
-        self.sender.as_ref().map(Sender::stuck).max(self.inherited).unwrap_or(0)
+        *self = OutboxState { open: self.open, ..OutboxState::default() };
     }
 }
 
@@ -396,7 +391,7 @@ impl AfterCommit for Outbox {
         Some(OpenCalls {
             open: state.open,
             answered,
-            excused: state.excused(),
+            excused: state.sender.as_ref().map_or(0, Sender::stuck).max(state.inherited),
             limit: self.calls.max_open,
             needs_batch: state.open > 0 && !state.is_resumed,
         })
