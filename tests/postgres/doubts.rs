@@ -56,6 +56,16 @@ fn doubt_untyped_none() {
 fn doubt_dropped_offset() {
     assert_eq!(value(Doubt::DROPPED_OFFSET, "timestamp", json!("2026-03-01T11:00:00+01:00")), "2026-03-01 11:00:00");
     assert_eq!(value(Doubt::DROPPED_OFFSET, "time[]", json!(["12:00 EST", "13:00Z"])), "{12:00:00,13:00:00}");
+    assert_eq!(value(Doubt::DROPPED_OFFSET, "date", json!("2026-03-01T23:00:00-05:00")), "2026-03-01");
+}
+
+#[test]
+fn a_numeric_that_rounds_is_a_doubt_and_one_that_only_drops_zeros_is_none() {
+    let table = "CREATE TABLE t (v numeric(9, 2), a numeric(9, 2), b numeric(9, 2), c numeric(9), d numeric)";
+    for rounded in ["0.125", "125e-3"] {
+        let record = (rounded, "1.2500", "1250E-3", "100", "0.125");
+        assert_eq!(written(Doubt::CUT_DECIMAL, "out:v", table, record), "0.13|1.25|1.25|100|0.125");
+    }
 }
 
 #[test]

@@ -28,7 +28,8 @@ const COLUMNS: &str = "SELECT a.attname, b.types, b.is_array, a.attgenerated <> 
                        a.attnotnull, a.atthasdef \
                        OR a.attidentity <> '', \
                        EXISTS (SELECT FROM pg_range WHERE rngtypid = ANY (b.types)) AS is_range, \
-                       a.attnum \
+                       CASE WHEN a.atttypid = 'numeric'::regtype AND a.atttypmod >= 4 \
+                       THEN (((a.atttypmod - 4) & 2047) # 1024) - 1024 END AS scale, a.attnum \
                        FROM pg_attribute a, LATERAL (WITH RECURSIVE nested (id, is_element) AS (SELECT \
                        a.atttypid, false UNION ALL SELECT coalesce(nullif(t.typbasetype, 0), t.typelem), t.typcategory = 'A' FROM \
                        nested JOIN pg_type t ON t.oid = id WHERE t.typbasetype <> 0 OR t.typcategory = 'A') SELECT array_agg(id) AS \
@@ -94,6 +95,8 @@ pub(crate) struct Column {
     pub(crate) has_default: bool,
     /// Its type, and those within its domains and arrays.
     pub(crate) types: Vec<u32>,
+    /// The number of decimal places to which a `numeric` rounds.
+    pub(crate) scale: Option<i32>,
     /// The program has named it in `optional_columns`.
     pub(crate) is_optional: bool,
 }
@@ -147,6 +150,7 @@ impl Table {
             is_not_null: row.get(4),
             has_default: row.get(5),
             types: row.get(1),
+            scale: row.get("scale"),
             is_optional: options.optional_columns.contains(&row.get(0)),
         };
         let columns = Vec::from_iter(rows.iter().map(column));
@@ -441,6 +445,7 @@ mod tests {
         let converted = |value: &str, form, is_array| {
             let [is_generated, is_not_null, has_default, is_optional] = [false; 4];
             let column = Column {
+                scale: None,
                 types: Default::default(),
                 name: String::new(),
                 form,

@@ -89,6 +89,9 @@ pub(crate) fn write(
     if marks.contains(&mark::LOSSY) && !column.is_array {
         guesses.add(Doubt::NAN_AS_NULL, "given JSON, which has null for NaN and infinity");
     }
+    if column.scale.is_some_and(|scale| places(value) > Some(scale.into())) {
+        guesses.add(Doubt::CUT_DECIMAL, "a numeric with a scale, which rounds its values");
+    }
     let count = |mark| Some(marks.iter().filter(|letter| **letter == mark).count()).filter(|count| *count > 0);
     // The mark of a list's type is its first.
     let mut writer = Writer {
@@ -122,6 +125,15 @@ pub(crate) fn write(
         }
     }
     Ok(())
+}
+
+/// Returns how many decimal places a number needs, unless it is zero. Tens need -1.
+fn places(number: &[u8]) -> Option<i64> {
+    let number = str::from_utf8(number).ok()?.trim();
+    let (digits, exponent) = number.split_once(['e', 'E']).unwrap_or((number, "0"));
+    let last = digits.rfind(|digit| matches!(digit, '1'..='9'))? as i64;
+    let point = digits.find('.').unwrap_or(digits.len()) as i64;
+    Some(last - point + i64::from(last < point) - i64::from(exponent.parse::<i32>().ok()?))
 }
 
 /// Returns whether JSON has numbers, and nothing else but `null` and the commas and the end of a list.
@@ -271,6 +283,8 @@ impl Writer<'_> {
                 Doubt::DROPPED_OFFSET,
                 "a timestamp without a zone, so Postgres keeps the local time of its values and drops their offsets",
             );
+        } else if drops_offset(Type::DATE) {
+            self.guesses.add(Doubt::DROPPED_OFFSET, "a date, so Postgres keeps the local day of its values");
         } else if drops_offset(Type::TIME) {
             self.guesses
                 .add(Doubt::DROPPED_OFFSET, "a time without a zone, so Postgres drops the offsets of its values");

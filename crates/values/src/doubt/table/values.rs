@@ -20,7 +20,7 @@ doubts! {
         "A sink writes NaN or infinity as `null`, because JSON has neither.",
         both: "Replace such numbers before the sink.";
     CUT_DECIMAL "cut_decimal": Stops,
-        "A column of Parquet, Delta or Iceberg cuts off the digits of a decimal beyond its scale.",
+        "A column of Parquet, Delta or Iceberg cuts off the digits of a decimal beyond its scale, or one of Postgres rounds them.",
         both: "Round the values, or give the column a larger scale.";
     CUT_TIME "cut_time": Shown,
         "SQL computes with a time or a duration, and cuts off what is finer than a microsecond.",
