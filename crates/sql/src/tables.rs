@@ -181,10 +181,8 @@ impl<'g> Tables<'g> {
     /// # Errors
     /// Like [`csv`](Self::csv).
     pub fn csv_with(self, name: &str, path: impl AsRef<Path>, csv: Csv) -> Result<Self> {
-        let (decimals, place) = (self.wants_decimals, name.to_owned());
-        self.files(name, path.as_ref(), "csv", move |found| {
-            Doubts::here().at(&*place).run(|| files::csv::table(found, csv.clone(), decimals))
-        })
+        let decimals = self.wants_decimals;
+        self.files(name, path.as_ref(), "csv", move |found| files::csv::table(found, csv.clone(), decimals))
     }
 
     /// Like [`csv_with`](Self::csv_with), with the fields of `T` as the columns.
@@ -204,10 +202,8 @@ impl<'g> Tables<'g> {
     /// # Errors
     /// Like [`csv`](Self::csv).
     pub fn json(self, name: &str, path: impl AsRef<Path>) -> Result<Self> {
-        let (decimals, place) = (self.wants_decimals, name.to_owned());
-        self.files(name, path.as_ref(), "json", move |found| {
-            Doubts::here().at(&*place).run(|| files::json::table(found, decimals))
-        })
+        let decimals = self.wants_decimals;
+        self.files(name, path.as_ref(), "json", move |found| files::json::table(found, decimals))
     }
 
     /// Like [`json`](Self::json), with the fields of `T` as the columns.
@@ -239,11 +235,11 @@ impl<'g> Tables<'g> {
         read: impl Fn(files::Listing) -> Result<Provider> + Send + 'static,
     ) -> Result<Self> {
         let at = |error: Error| error.context(format!("table `{name}` from {}", path.display()));
-        let path = path.to_owned();
+        let (path, place) = (path.to_owned(), name.to_owned());
         let open = move || {
             let found = files::find(&path, extension)?;
             let table = (!found.is_empty())
-                .then(|| read(found))
+                .then(|| Doubts::here().at(&*place).run(|| read(found)))
                 .transpose()?
                 .filter(|table| !table.schema().fields().is_empty());
             table.ok_or_else(|| Error::configuration("there is no file of this format with any column"))

@@ -226,7 +226,7 @@ fn schema_of(files: &[PathBuf], csv: &Csv, wants_decimals: bool) -> Result<Schem
 pub(crate) fn table(files: Listing, csv: Csv, wants_decimals: bool) -> Result<Provider> {
     let schema = Arc::new(schema_of(&files.paths(), &csv, wants_decimals)?);
     let open = move |path: &Path| FileRecords::rows(path, csv.clone(), EachCell(value));
-    super::table(schema.clone(), files, open, move |rows, file| {
+    super::table(schema.clone(), files, None, open, move |rows, file| {
         let (header, strict) = (file.columns()?, CastOptions { safe: false, ..CastOptions::default() });
         let column = |field: &Arc<Field>| {
             let place = position(header.iter().map(|column| &column.name), field.name());

@@ -38,7 +38,7 @@ pub(crate) fn table(files: Listing, wants_decimals: bool) -> Result<Provider> {
     let schema = schema.map_err(|error| unfit(error).context(last_place))?;
     let schema = Arc::new(Schema::new(numbers.fields_of(schema.fields(), wants_decimals)));
     let open = |path: &Path| FileRecords::json::<Object>(path, Utf8);
-    super::table(schema.clone(), files, open, move |rows, _| {
+    super::table(schema.clone(), files, None, open, move |rows, _| {
         let (builder, text) = (ReaderBuilder::new(schema.clone()), rows.concat());
         let reader = builder.with_batch_size(CHUNK_ROWS).with_coerce_primitive(true).build(text.as_bytes());
         reader.and_then(Iterator::collect).map_err(unfit)

@@ -90,22 +90,25 @@ pub(crate) fn typed<T: Serialize + DeserializeOwned + Send + 'static>(
 ) -> Result<Provider> {
     let input = records::Input::of::<T>()?;
     let (schema, columns) = (input.schema(), input.stored);
-    let stored = table(columns.schema(), files, open, move |rows, _| records::to_chunks(&columns, &rows))?;
+    let stored = table(columns.schema(), files, Some(Doubts::here()), open, move |rows, _| records::to_chunks(&columns, &rows))?;
     engine::stored::typed("files", stored, &schema).map_err(refused)
 }
 
-/// Each file begins a new chunk. Checkpoints have a hash that depends on that.
+/// Each file begins a new chunk. Checkpoints have a hash that depends on that. `doubts` are those of the table, unless the
+/// search for its types has raised them.
 fn table<T: Send + 'static>(
     schema: SchemaRef,
     files: Listing,
+    doubts: Option<Doubts>,
     open: impl Fn(&Path) -> Result<FileRecords<T>> + Send + Sync + 'static,
     convert: impl Fn(Vec<T>, &FileRecords<T>) -> Result<Vec<RecordBatch>> + Send + Sync + 'static,
 ) -> Result<Provider> {
     let convert = Arc::new(convert);
     let read = move |path: PathBuf| -> Result<Chunks> {
-        let (mut file, convert) = (open(&path)?, convert.clone());
+        let (doubts, convert) = (doubts.clone().unwrap_or_else(Doubts::here), convert.clone());
+        let mut file = doubts.run(|| open(&path))?;
         let next = move || {
-            let rows = file.next_chunk(CHUNK_ROWS).transpose()?;
+            let rows = doubts.run(|| file.next_chunk(CHUNK_ROWS)).transpose()?;
             Some(rows.and_then(|rows| convert(rows, &file).map_err(|error| error.context(path.display()))))
         };
         Ok(Box::new(iter::from_fn(next).flat_map(|chunks| match chunks {

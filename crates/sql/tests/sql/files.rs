@@ -140,3 +140,22 @@ fn doubt_float_column() {
         assert_eq!(outcomes, ["2.97 Float64, 1 doubts", "2.98 Float64, 0 doubts", "2.98 Float64, 0 doubts"]);
     }
 }
+
+#[test]
+fn a_table_with_a_type_has_the_doubts_of_its_program() {
+    use millpond_connector::doubt::{Doubt, Doubts, Edition};
+
+    #[derive(serde::Serialize, serde::Deserialize)]
+    struct Price {
+        item: String,
+        price: f64,
+    }
+    let files = folder(&[("1.csv", "item\tprice\ntea\t1.250\n")]);
+    let [before, edition] = [1, 2].map(|number| {
+        let doubts = Doubts::new(Edition { number, allowed: Vec::new() });
+        let tables = doubts.run(|| Tables::new().csv_as::<Price>("t", &files, Csv::new())).unwrap();
+        let prices = tables.dataframe("select price from t").unwrap().to_rdd::<f64>(&BatchContext::new());
+        (prices.is_ok(), doubts.raised().iter().any(|raised| raised.doubt == Doubt::GUESSED_DECIMAL_MARK))
+    });
+    assert_eq!((before, edition.0), ((true, true), false));
+}
