@@ -183,6 +183,28 @@ fn one_task_becomes_several() {
 }
 
 #[test]
+fn several_tasks_become_one_with_the_same_program_when_their_shuffles_are_empty() {
+    let old = stopped(3, with_window);
+    let error = old.successor(1).refusal();
+    assert!(error.contains("records wait in shuffle") && error.contains("draining"), "{error}");
+    let running = old.start_all("three");
+    until("all clicks", || old.output::<(u64, u64, u64)>("numbered").len() as u64 == 2 * KEYS);
+    until("the total", || old.output::<((), u64)>("totals").last() == Some(&((), 2 * KEYS)));
+    until("a slide", || BTreeMap::from_iter(old.output("recent-out")) == (0..KEYS).map(|key| (key, 2_u64)).collect());
+    running.stop_gracefully().unwrap();
+    let pipeline: Pipeline = |clicks, out| {
+        with_window(clicks.clone(), out);
+        clicks.sink("added", out.sink());
+    };
+    let error = Application { pipeline, ..old.successor(1) }.refusal();
+    assert!(error.contains("`added`") && error.contains("in a later deployment"), "{error}");
+
+    let new = continued(&old, 1);
+    new.start_all("three");
+    until("a slide", || BTreeMap::from_iter(new.output("recent-out")) == (0..KEYS).map(|key| (key, 4_u64)).collect());
+}
+
+#[test]
 fn the_entries_of_a_map_follow_their_key() {
     fn with_maps(clicks: DStream<'_, Click>, out: &Collection) {
         mergeable(clicks.clone(), out);
@@ -260,8 +282,8 @@ fn a_refusal_leaves_the_old_application_as_it_was() {
         error.contains("the state of `recent` cannot be divided") && error.contains(".removed(\"recent\")"),
         "{error}"
     );
-    let error = old.successor(1).open(0..1, "refused").expect_err("one task has no shuffles").to_string();
-    assert!(error.contains("2 to 256 tasks"), "{error}");
+    let error = Application { out: old.out.clone(), ..old.successor(4) }.refusal();
+    assert!(error.contains("sink `numbered` has the output of another application"), "{error}");
 
     let files = &old.storage.checkpoints;
     let tables = files.list(&mut |path| path.extension().is_some_and(|ending| ending == "checkpoint")).unwrap();
@@ -353,6 +375,8 @@ fn state_that_each_task_has_for_itself_is_refused() {
     old.write(1);
     until("the clicks", || old.output::<Click>("out").len() as u64 == KEYS);
     running.stop_gracefully().unwrap();
-    let error = old.successor(4).refusal();
-    assert!(error.contains("the state of `own` cannot be divided"), "{error}");
+    for count in [4, 1] {
+        let error = old.successor(count).refusal();
+        assert!(error.contains("the state of `own` cannot be divided"), "{error}");
+    }
 }

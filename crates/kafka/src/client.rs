@@ -5,6 +5,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
 use std::time::{Duration, Instant};
 
+use millpond_connector::source::server_waits::for_server;
 use millpond_connector::{Error, ErrorKind, Result};
 use rdkafka::client::{Client, ClientContext};
 use rdkafka::config::RDKafkaLogLevel;
@@ -388,7 +389,7 @@ pub(crate) fn retry<T>(
     request: impl FnMut(Duration) -> Result<T, KafkaError>,
     serve: impl Fn(),
 ) -> Result<T, KafkaError> {
-    retry_by(&crate::sink::Librdkafka, limit, request, serve)
+    for_server(|| retry_by(&crate::sink::Librdkafka, limit, request, serve))
 }
 
 /// Like [`retry`], with another clock.

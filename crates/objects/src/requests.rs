@@ -5,6 +5,7 @@ use std::pin::pin;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
+use millpond_connector::source::server_waits::for_server;
 use millpond_connector::{Error, ErrorKind, Result};
 use tokio::runtime::Runtime;
 use tokio::time::timeout;
@@ -33,7 +34,7 @@ impl Requests {
     pub(crate) fn run<T>(&self, what: &str, request: impl Future<Output = object_store::Result<T>>) -> Result<T> {
         let cancelled = || Error::new(ErrorKind::Stopped, format!("{what}: the pipeline stops"));
         let runtime = self.runtime.as_ref().ok_or_else(cancelled)?;
-        runtime.block_on(async {
+        let wait = async {
             let (mut request, began) = (pin!(request), Instant::now());
             loop {
                 if let Ok(outcome) = timeout(STEP, &mut request).await {
@@ -46,7 +47,8 @@ impl Requests {
                     return Err(Error::new(ErrorKind::Retry, format!("{what}: no answer for {LIMIT:?}")));
                 }
             }
-        })
+        };
+        for_server(|| runtime.block_on(wait))
     }
 
     /// Ends the requests under way, and all later ones, with an error.

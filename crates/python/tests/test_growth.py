@@ -67,7 +67,7 @@ def test_a_channel_keeps_its_name_and_its_ids(site):
 
 def test_a_deployed_model_continues_in_all_tasks_and_can_be_replaced_at_once(site):
     create(site.brokers, topic := site.name + "-models", partitions=1, settings={"retention.ms": "-1"})
-    for (_, app), new, wanted in zip(site.growing(1, 2, 3), [b"1", None, b"2"], "112", strict=True):
+    for (_, app), new, wanted in zip(site.growing(1, 2, 3, 1), [b"1", None, b"2", None], "1122", strict=True):
         deploy = mp.Deploy("model", b"0", bytes.decode, through=mp.KafkaTopic(site.brokers, topic))
         site.write(app.source("in", site.source()).map(lambda one, _: one.model, model=deploy))
 
@@ -86,7 +86,7 @@ def test_a_deployed_model_continues_in_all_tasks_and_can_be_replaced_at_once(sit
 
 def test_files_and_a_co_partitioned_topic_are_divided_anew(site, tmp_path):
     producer = Producer({"bootstrap.servers": site.brokers, "partitioner": "murmur2_random"})
-    for stage, (_, app) in enumerate(site.growing(1, 3, 2), 1):
+    for stage, (_, app) in enumerate(site.growing(1, 3, 2, 1), 1):
         for key in KEYS:
             producer.produce(site.input, "", key)
             put(tmp_path / "files", f"{key}-{stage}", f"{key}\n")
@@ -97,6 +97,43 @@ def test_files_and_a_co_partitioned_topic_are_divided_anew(site, tmp_path):
             expected = [[key, count + 1] for key in KEYS for count in range(stage)]
             for name in "out", "lines":
                 assert sorted(site.results(running, len(expected), name)) == expected
+
+
+def test_a_refusal_of_a_source_or_a_sink_leaves_the_old_application_able_to_run(site, tmp_path):
+    def run(tasks, suffix, count, prefix="out"):
+        app = site.app(tasks, suffix=suffix)
+        if suffix:
+            app.rescale_from(site.name, site.cluster(1))
+        counts = app.source("topic", site.source().co_partitioned()).reduce_state("counts", mp.count)
+        counts.sink("files", mp.FileSink((tmp_path / prefix).as_uri(), format="json"))
+        site.write(counts)
+        with app.start() as running:
+            site.until(running, lambda counts: ["a", count] in counts)
+
+    producer = Producer({"bootstrap.servers": site.brokers, "partitioner": "murmur2_random"})
+    for count in 1, 2:
+        producer.produce(site.input, "", "a")
+        assert producer.flush(60) == 0
+        run(1, "", count)
+        if count == 1:
+            with pytest.raises(mp.ConfigurationError, match="6 partitions.*multiple of the 4 tasks"):
+                run(4, "-by4", 2, "other")
+            with pytest.raises(mp.ConfigurationError, match="sink `files` has the output of another application"):
+                run(2, "-by2", 2)
+
+
+def test_a_source_can_be_added_after_a_deployed_model_has_moved_in(site):
+    create(site.brokers, topic := site.name + "-models", partitions=1, settings={"retention.ms": "-1"})
+    produce(site.brokers, site.input, "a")
+    for tasks, names in ("directory", ["in"]), (1, ["in"]), (1, ["in", "added"]):
+        app = site.app(tasks)
+        deploy = mp.Deploy("model", b"0", bytes.decode, through=mp.KafkaTopic(site.brokers, topic) if tasks == 1 else None)
+        site.write(app.source("in", site.source()).map(lambda one, _: one.model, model=deploy))
+        for name in names[1:]:
+            site.write(app.source(name, site.source()), name)
+        with app.start() as running:
+            running.await_ready()
+            site.results(running, 1, "out" if names == ["in"] else "added")
 
 
 def joining(site, app, on=int, name="join"):

@@ -162,6 +162,24 @@ fn after_a_kill_a_program_that_would_answer_differently_is_refused() {
 }
 
 #[test]
+fn after_a_kill_a_first_sink_does_not_hide_that_answers_were_given() {
+    let app = App::new();
+    let life = |factor: u64| {
+        let (running, asker) = serve(&app, |asked| {
+            if factor > 1 {
+                app.sink(asked.clone());
+            }
+            asked.map_values(move |amount| amount * factor)
+        })?;
+        let answer = asker.ask("a", 5, LIMIT).wait();
+        running.stop().and(answer)
+    };
+    assert_eq!(life(1).unwrap(), 5);
+    assert_has(&life(2).unwrap_err().to_string(), &["the program was changed"]);
+    assert_eq!(life(1).unwrap(), 5);
+}
+
+#[test]
 fn answers_that_arise_in_another_batch_are_refused() {
     let pipelines: [for<'g> fn(Asked<'g>) -> Asked<'g>; 4] = [
         |asked| asked.call_after_commit("call", calls(), async |_| Ok::<_, &str>(1)).map(|(call, _)| (call.id, 1)),

@@ -2,6 +2,7 @@
 
 use millpond::event::Watermarks;
 use millpond::prelude::*;
+use millpond::source::channel;
 
 use super::real_time::{App, Numbers, start};
 use crate::support::until;
@@ -33,6 +34,23 @@ fn a_backlog_that_is_fetched_slowly_is_read_to_its_end() {
     let running = hourly(&app, |graph| app.sink(graph.source("in", log.add(RECORDS).source())));
     assert_eq!(app.output::<u64>(RECORDS).len(), RECORDS);
     running.stop().unwrap();
+}
+
+#[test]
+fn a_push_does_not_wait_behind_the_backlog_of_another_source() {
+    let (app, log) = (App::new(), Numbers::slow(milliseconds(30)));
+    for (interval, count) in [(milliseconds(10), 1), (minutes(60), 2)] {
+        let (pusher, pushes) = channel::<u64>();
+        let running = start(app.builder().batch_interval(interval), |graph| {
+            let backlog = graph.source("in", log.source()).filter(|_| false);
+            app.sink(backlog.union(graph.source("pushes", pushes)));
+        });
+        let running = running.unwrap();
+        pusher.push_blocking(7).unwrap();
+        assert_eq!(app.output::<u64>(count).len(), count);
+        if count == 1 { running.stop_gracefully() } else { running.stop() }.unwrap();
+        log.add(2 * RECORDS);
+    }
 }
 
 #[test]

@@ -1,13 +1,16 @@
-//! Answers, effects and orders while the tasks of a cluster move between machines.
+//! Answers, effects, orders and outages in a cluster.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::atomic::Ordering;
 
 use millpond::source::PartitionedSource;
 use millpond::{ClusterStatus, Feed, RunningCluster};
 use millpond_connector::cluster::{ClusterStorage, MemoryTasks};
 use millpond_connector::files::MemoryFiles;
 
+use super::store::Store;
 use super::*;
+use crate::cluster_store::Objects;
 use crate::support::until;
 use crate::task_times::Clicks;
 
@@ -29,11 +32,20 @@ impl Application {
         machine: &str,
         pipeline: impl Fn(Pairs<'_>, &Collection) + Send + Sync + 'static,
     ) -> RunningCluster {
+        self.start_with(self.storage.clone(), machine, pipeline)
+    }
+
+    fn start_with(
+        &self,
+        storage: ClusterStorage,
+        machine: &str,
+        pipeline: impl Fn(Pairs<'_>, &Collection) + Send + Sync + 'static,
+    ) -> RunningCluster {
         let (clicks, out) = (self.clicks.clone(), self.bench.collection.clone());
         let builder = StreamingContext::builder("pay").directory(self.bench.directory.path().join(machine));
         let builder =
             builder.batch_interval(milliseconds(50)).threads(1).partitions(2).state_backend(StateBackend::Memory);
-        let context = builder.checkpoint_interval(minutes(60)).cluster(self.storage.clone()).open(move |graph| {
+        let context = builder.checkpoint_interval(minutes(60)).cluster(storage).open(move |graph| {
             let clicks = clicks.clone();
             pipeline(graph.source("in", PartitionedSource::new("clicks", move || Ok(clicks.clone())).json()), &out);
             Ok(())
@@ -116,4 +128,77 @@ fn an_order_gets_a_task_past_a_shuffled_record_and_the_next_machine_skips_it_too
         Vec::from_iter(app.output::<MalformedRecord>("dead").into_iter().flat_map(|record| record.value)),
         [b"[1,0]"]
     );
+}
+
+#[test]
+fn a_bad_row_of_a_table_becomes_a_dead_letter_in_the_task_that_keeps_it() {
+    let app = Application::new(0);
+    let running = app.start("only", |pairs, out| {
+        pairs.graph().dead_letters(5).sink("dead", out.sink());
+        let updates = pairs.map_values(Some).to_table("parts").updates();
+        updates.map(|(key, parts)| (key, 6 / parts.unwrap_or(1))).sink("out", out.sink());
+    });
+    [(1, 0), (2, 3)].into_iter().for_each(|pair| app.clicks.add("a", pair));
+    let counts = || (app.output::<Pair>("out").len(), app.output::<MalformedRecord>("dead").len());
+    until("both rows", || counts() == (1, 1));
+    assert_eq!(app.output::<Pair>("out"), [(2, 2)]);
+    running.stop().unwrap();
+}
+
+#[test]
+fn tasks_wait_through_an_outage_and_serve_their_state_and_each_console_says_so() {
+    let (app, server) = (Application::new(0), Server::default());
+    let both = [0, 1].map(|task| {
+        let (storage, server) = (ClusterStorage { only: Some(task..task + 1), ..app.storage.clone() }, server.clone());
+        app.start_with(storage, &format!("machine-{task}"), move |pairs, out| {
+            let server = if task == 0 { server.clone() } else { Server::default() };
+            sums(pairs.gather("all")).served().sink("out", Store(out.sink(), server));
+        })
+    });
+    let verdicts = || {
+        both.each_ref().map(|running| {
+            let request = millpond::console::Request::get("/cluster").with_header("Host", "localhost");
+            let page: serde_json::Value = serde_json::from_slice(&running.console().respond(&request).body).unwrap();
+            page["overview"]["verdict"].to_string()
+        })
+    };
+    let state = both[0].state::<u64, u64>("sums").unwrap();
+    app.clicks.add("a", (1, 1));
+    until("the first sum", || state.get(&1).is_ok_and(|sum| sum == Some(1)));
+    server.set_down(true);
+    let (before, task) = (server.requests().len(), both[0].tasks().remove(&0).unwrap());
+    app.clicks.add("a", (1, 2));
+    until("more attempts than a failure gets", || server.requests().len() >= before + 6);
+    assert!(!task.await_termination_for(Duration::ZERO).unwrap());
+    assert_eq!(state.get(&1).unwrap(), Some(1));
+    until("both verdicts", || verdicts().iter().all(|verdict| verdict.contains("it is down")));
+    verdicts().iter().for_each(|verdict| assert_has(verdict, &["\"bad\"", "Task 0 has waited", "sink `out`"]));
+    server.set_down(false);
+    until("the end of the wait", || verdicts().iter().all(|verdict| verdict.contains("\"good\"")));
+    until("the second sum", || state.get(&1).unwrap() == Some(3));
+    assert_eq!(app.output::<Pair>("out"), [(1, 1), (1, 3)]);
+    both.iter().for_each(|running| running.stop().unwrap());
+}
+
+#[test]
+fn the_status_names_the_error_of_a_source_and_of_an_upload() {
+    let (place, input, uploads) = (tempfile::tempdir().unwrap(), Objects::default(), Objects::default());
+    let builder = StreamingContext::builder("pay").directory(place.path()).batch_interval(milliseconds(50));
+    let builder = builder.checkpoint_interval(milliseconds(100)).state_backend(StateBackend::Memory);
+    let files = input.clone();
+    let context = builder.cluster(ClusterStorage::new(MemoryTasks::new(), uploads.clone())).open(move |graph| {
+        sums(graph.source("in", FileSource::store(files.clone()).json())).served().discard();
+        Ok(())
+    });
+    let running = context.unwrap().start().unwrap();
+    running.await_ready(LIMIT).unwrap();
+    let says = |what: &str| running.status().to_string().contains(what);
+    uploads.is_away.store(true, Ordering::Relaxed);
+    until("the upload", || says("for the upload of a checkpoint") && says("the object store is away"));
+    until("the metric", || !running.prometheus().contains("millpond_outage_seconds{application=\"pay\"} 0\n"));
+    uploads.is_away.store(false, Ordering::Relaxed);
+    until("its end", || running.status().tasks[0].trouble.is_none());
+    input.is_away.store(true, Ordering::Relaxed);
+    until("the source", || says("Task 0 has an error in source `in`: the object store is away"));
+    running.stop().unwrap();
 }

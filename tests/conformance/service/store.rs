@@ -32,6 +32,10 @@ impl Sink for Store {
         "a store".into()
     }
 
+    fn join(&mut self, task: &millpond::cluster_storage::Task) {
+        self.0.join(task);
+    }
+
     fn read_cursor(&mut self, start: &SinkStart) -> Result<Option<Cursor>> {
         self.reach()?.read_cursor(start)
     }

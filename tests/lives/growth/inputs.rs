@@ -84,7 +84,7 @@ impl Inputs {
 
 /// Sends everything after the position that it is told.
 #[derive(Clone, Default)]
-struct Sender(Arc<Mutex<Vec<Pair>>>);
+pub(super) struct Sender(pub(super) Arc<Mutex<Vec<Pair>>>);
 
 impl Receiver for Sender {
     type Item = Pair;
@@ -109,7 +109,7 @@ impl Receiver for Sender {
 }
 
 /// Promises what `co_partitioned` does for Kafka.
-struct CoPartitioned<S>(S);
+pub(super) struct CoPartitioned<S>(pub(super) S);
 
 impl<S: Source> Source for CoPartitioned<S> {
     type Item = S::Item;

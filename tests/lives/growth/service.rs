@@ -3,12 +3,14 @@
 use std::collections::BTreeMap;
 use std::ops::Deref;
 
-use millpond::source::{Pusher, channel, requests};
+use millpond::event::Watermarks;
+use millpond::source::{Pusher, ReceiverSource, channel, requests};
 use millpond::{Builder, ErrorKind, InCluster, Result, RunningCluster, StateBackend};
 use millpond_connector::block_on;
 use millpond_engine::engine::save_cluster;
 use tempfile::TempDir;
 
+use super::inputs::{CoPartitioned, Sender};
 use super::topic::Topic;
 use super::*;
 
@@ -106,8 +108,33 @@ impl Shop {
         Ok((process?, pusher))
     }
 
+    /// Counts in windows of event time, without a shuffle.
+    fn counting(&self, task: u32, marks: Watermarks, slide_ms: u64, settings: impl Settings) -> Process {
+        let (topic, out) = (self.topic.clone(), self.out.clone());
+        let settings = |builder: Builder<InCluster>| settings(builder.allow(millpond::Doubt::LATE_RECORDS, "counts"));
+        let process = self.start(task, settings, move |graph| {
+            let pairs: Pairs<'_> = graph.source("in", CoPartitioned(topic.reader().json()));
+            pairs.clone().sink("read", out.sink());
+            let ones = pairs.event_time("time", |pair| pair.1, marks).map_values(|_| 1_u64);
+            let counts = ones.sliding(milliseconds(2 * slide_ms), milliseconds(slide_ms)).reduce("counts", add);
+            let named = counts.map(|((key, window), count)| (format!("{key} from {}", window.start_ms), count));
+            named.into_stream().sink("out", out.sink());
+        });
+        process.unwrap()
+    }
+
+    /// Returns an application with one task on the same topic and, for that, the call that continues this one.
+    fn merged(&self) -> (Shop, impl Settings) {
+        let single = Shop { topic: self.topic.clone(), storage: storage(1, MemoryFiles::new()), ..Shop::new("single") };
+        (single, |builder: Builder<InCluster>| builder.rescale_from(self.id, self.storage.clone()))
+    }
+
+    fn add(&self, key: &str, number: u64) {
+        self.topic.add(key.as_bytes(), serde_json::to_vec(&(key, number)).unwrap());
+    }
+
     fn write(&self, amount: u64) {
-        keys().iter().for_each(|key| self.topic.add(key.as_bytes(), serde_json::to_vec(&(key, amount)).unwrap()));
+        keys().iter().for_each(|key| self.add(key, amount));
     }
 
     fn newest(&self) -> Vec<u64> {
@@ -156,6 +183,82 @@ fn another_revision_starts_only_when_the_former_has_drained_its_shuffle() {
     let _second = shop.summing(1, 100, |builder| builder).unwrap();
     shop.write(4);
     shop.await_all(7);
+}
+
+#[test]
+fn watermarks_that_a_shuffle_holds_for_a_window_do_not_hinder_another_revision() {
+    let shop = Shop::new("shop");
+    for revision in [1, 2] {
+        let (topic, out) = (shop.topic.clone(), shop.out.clone());
+        let describe = move |graph: &Graph<'_>| {
+            let pairs: Pairs<'_> = graph.source("in", topic.reader().json());
+            let timed = pairs.event_time("time", |pair| pair.1, Watermarks::ascending()).shuffle("keys");
+            let slides = timed.into_stream().revision(revision).window("slides", milliseconds(50), milliseconds(50));
+            slides.gather("all").reduce_by_key(add).sink("out", out.sink());
+        };
+        let both = [0, 1].map(|task| shop.start(task, |builder| builder, describe.clone()).unwrap());
+        shop.write(revision.into());
+        shop.await_all(revision.into());
+        both.iter().for_each(|process| process.stop_gracefully().unwrap());
+    }
+}
+
+#[test]
+fn a_window_that_one_old_task_has_closed_does_not_open_again_under_the_watermark_of_another() {
+    let (shop, keys, marks) = (Shop::new("shop"), whole_way::keys(), Watermarks::ascending().wait_for_idle());
+    // Task 0 has the even partitions, and closes the window from 90 to 100.
+    for (partition, pair) in keys.chunks(2).enumerate() {
+        pair.iter().zip(if partition % 2 == 0 { [92, 100] } else { [80, 80] }).for_each(|(key, ms)| shop.add(key, ms));
+    }
+    let both = [0, 1].map(|task| shop.counting(task, marks, 5, |builder| builder));
+    let of_key = |shop: &Shop| {
+        let own = |(name, count): Pair| Some((name.strip_prefix(&keys[0])?.strip_prefix(" from ")?.to_owned(), count));
+        Vec::from_iter(output(&shop.out, "out").into_iter().filter_map(own))
+    };
+    until("all records", || output(&shop.out, "read").len() == keys.len() && of_key(&shop).len() == 2);
+    both.iter().for_each(|process| process.stop_gracefully().unwrap());
+
+    let (single, continues) = shop.merged();
+    shop.add(&keys[0], 97);
+    keys.chunks(2).for_each(|pair| shop.add(&pair[1], 200));
+    let _single = single.counting(0, marks, 5, continues);
+    until("the last window", || of_key(&single).iter().any(|(start, _)| start == "95"));
+    let windows = [of_key(&shop), of_key(&single)].concat();
+    assert_eq!(windows, ["85", "90", "95"].map(|start| (start.to_owned(), 1)));
+}
+
+#[test]
+fn silence_closes_the_windows_that_a_single_task_has_inherited() {
+    let (shop, keys) = (Shop::new("shop"), whole_way::keys());
+    let marks = Watermarks::ascending().idle_after(milliseconds(100)).keep_pace();
+    keys.iter().for_each(|key| shop.add(key, 10_000));
+    let both = [0, 1].map(|task| shop.counting(task, marks, 2000, |builder| builder));
+    let has_watermark = |process: &Process| process.prometheus().contains("millpond_watermark_timestamp_seconds{");
+    until("all records", || output(&shop.out, "read").len() == keys.len() && both.iter().all(has_watermark));
+    both.iter().for_each(|process| process.stop_gracefully().unwrap());
+
+    let (single, continues) = shop.merged();
+    let _single = single.counting(0, marks, 2000, continues);
+    let windows = || [output(&shop.out, "out"), output(&single.out, "out")].concat();
+    until("both windows of each key", || BTreeMap::from_iter(windows()).len() == 2 * keys.len());
+    assert!(windows().len() == 2 * keys.len() && windows().iter().all(|(_, count)| *count == 1));
+}
+
+#[test]
+fn a_receiver_waits_for_its_topic() {
+    let (topic, out, sender, disk) = (Topic::default(), Collection::new(), Sender::default(), TempDir::new().unwrap());
+    let builder = StreamingContext::builder("shop").directory(disk.path()).batch_interval(milliseconds(50));
+    let context = builder.state_backend(StateBackend::Memory).open(|graph| {
+        graph.source("in", ReceiverSource::new(sender.clone()).through(topic.clone())).sink("out", out.sink());
+        Ok(())
+    });
+    let running = context.unwrap().start().unwrap();
+    running.await_ready(LIMIT).unwrap();
+    topic.0.lock().unwrap().failures = 3;
+    sender.0.lock().unwrap().push(("tea".into(), 1));
+    until("the record", || running.await_termination_for(Duration::ZERO).unwrap() || !output(&out, "out").is_empty());
+    running.stop_gracefully().unwrap();
+    assert_eq!(output(&out, "out"), [("tea".into(), 1)]);
 }
 
 #[test]

@@ -18,12 +18,14 @@ static NAMES: LazyLock<Vec<String>> = LazyLock::new(|| {
 });
 
 #[derive(Clone, Default)]
-pub(crate) struct Topic(Arc<Mutex<Content>>);
+pub(crate) struct Topic(pub(crate) Arc<Mutex<Content>>);
 
 #[derive(Default)]
-struct Content {
+pub(crate) struct Content {
     partitions: BTreeMap<String, Vec<Vec<u8>>>,
     writers: u32,
+    /// So many of the next writes fail.
+    pub(crate) failures: u32,
     /// The newest exclusive writer of each application, and its positions.
     exclusive: BTreeMap<String, (u32, Vec<u8>)>,
 }
@@ -111,8 +113,16 @@ struct Writer {
 }
 
 impl RelayWriter for Writer {
+    fn can_repeat(&self) -> bool {
+        true
+    }
+
     fn write(&mut self, values: &[Vec<u8>], positions: &[u8]) -> Result<()> {
         let mut content = self.topic.0.lock().unwrap();
+        if let Some(left) = content.failures.checked_sub(1) {
+            content.failures = left;
+            return Err(Error::new(ErrorKind::Retry, "the topic is away"));
+        }
         match self.application.as_ref().and_then(|application| content.exclusive.get_mut(application)) {
             Some((newest, stored)) if *newest == self.number => *stored = positions.into(),
             Some(_) => return Err(Error::new(ErrorKind::TakenOver, "a later writer has fenced this one")),

@@ -1,4 +1,4 @@
-//! From a directory to a store, to a cluster, to more tasks and to fewer, with kills and lost disks at each stage.
+//! From a directory to a store, to a cluster, to more tasks, to fewer and to one, with kills and lost disks at each stage.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex};
@@ -89,6 +89,7 @@ struct Application {
     bank: Arc<Mutex<Bank>>,
     /// Calls stay open at a graceful stop too, and not only at kills. It waits half of its time for them.
     leaves_calls_open: bool,
+    drains: bool,
     store: MemoryFiles,
     /// Each rescale begins another application, with its id, storage and output.
     generations: Vec<(String, ClusterStorage, Collection)>,
@@ -109,6 +110,7 @@ impl Application {
             bank: Arc::default(),
             generations: vec![("shop".into(), storage(1, store.clone()), Collection::new())],
             leaves_calls_open: false,
+            drains: false,
             store,
             disks: TempDir::new().unwrap(),
             written: Vec::new(),
@@ -127,8 +129,12 @@ impl Application {
             .partitions(self.partitions)
     }
 
-    /// Several tasks get two processes.
     fn start(&mut self, stage: Stage) {
+        self.try_start(stage).unwrap();
+    }
+
+    /// Several tasks get two processes.
+    fn try_start(&mut self, stage: Stage) -> millpond::Result<()> {
         let ((id, storage, out), former) = self.generations.split_last().unwrap();
         let (branches, bank, out) = (self.branches.clone(), self.bank.clone(), out.clone());
         let describe = move |streams: Streams<'_>| {
@@ -141,7 +147,8 @@ impl Application {
             let builder = self.builder(id, 0);
             let builder = if stage == Stage::Store { builder.store(self.store.clone()) } else { builder };
             let context = builder.open(|graph| describe(self.inputs.read(graph, pushes, false)));
-            return self.processes.push(Process::Alone(context.unwrap().start().unwrap()));
+            self.processes.push(Process::Alone(context?.start()?));
+            return Ok(());
         };
         let pushes = pushes.order_by(|pair| pair.0.clone()).through(self.inputs.pushed.clone());
         for tasks in [0..count / 2, count / 2..count].into_iter().filter(|tasks| !tasks.is_empty()) {
@@ -151,12 +158,36 @@ impl Application {
             if let Some((id, storage, _)) = former.last() {
                 builder = builder.rescale_from(id, storage.clone());
             }
+            if self.drains {
+                builder = builder.draining();
+            }
             let (describe, inputs, pushes) = (describe.clone(), self.inputs.clone(), pushes.clone());
             let context = builder.open(move |graph| describe(inputs.read(graph, pushes.clone(), true)));
-            let running = context.unwrap().start().unwrap();
-            self.processes.push(Process::Member(running.clone()));
-            running.await_tasks(tasks.len(), LIMIT).unwrap();
+            let running = context?.start()?;
+            running.await_tasks(tasks.len(), LIMIT)?;
+            self.processes.push(Process::Member(running));
         }
+        Ok(())
+    }
+
+    fn rescale(&mut self, count: u32) {
+        self.generations.push((format!("shop-to-{count}"), storage(count, MemoryFiles::new()), Collection::new()));
+    }
+
+    /// Follows the advice of the refusal until a single task can continue these.
+    fn drain_into_one(&mut self, count: u32) {
+        for _ in 0..10 {
+            self.rescale(1);
+            let Err(refusal) = self.try_start(Stage::Tasks(1)) else { return self.processes.clear() };
+            assert!(refusal.to_string().contains("draining"), "{refusal}");
+            self.generations.pop();
+            self.drains = true;
+            self.start(Stage::Tasks(count));
+            (0..5).for_each(|_| self.tick());
+            self.processes.drain(..).for_each(Process::stop_gracefully);
+            self.drains = false;
+        }
+        panic!("the shuffles do not run empty");
     }
 
     fn write(&mut self, pair: Pair) {
@@ -184,7 +215,7 @@ impl Application {
     fn pass(&mut self, stage: Stage, dice: &mut Dice) {
         println!("{stage:?} after record {} at {}", self.written.len(), self.clock.now_ms());
         if let Stage::Tasks(count @ 2..) = stage {
-            self.generations.push((format!("shop-in-{count}"), storage(count, MemoryFiles::new()), Collection::new()));
+            self.rescale(count);
         }
         self.bank.lock().unwrap().answers_up_to = self.written.len() as u64 / 2;
         let loses_first = dice.below(2) == 0;
@@ -242,7 +273,7 @@ impl Application {
 }
 
 /// Returns two keys of each partition.
-fn keys() -> Vec<String> {
+pub(super) fn keys() -> Vec<String> {
     let of = |partition| {
         let all = (0..).map(|number: u32| format!("k{number}"));
         all.filter(move |key| task_of_record_key(key.as_bytes(), PARTITIONS) == partition).take(2)
@@ -260,7 +291,12 @@ fn grow(dice: &mut Dice, has_only_calls: bool) {
             has_only_calls && [Stage::Store, Stage::Tasks(1), Stage::Tasks(more)].contains(&stage);
         grown.pass(stage, dice);
     }
-    grown.finish(Stage::Tasks(fewer), keys().into_iter().zip(END..));
+    let last = *dice.one_of(&[fewer, 1]);
+    if last == 1 {
+        grown.drain_into_one(fewer);
+        grown.pass(Stage::Tasks(1), dice);
+    }
+    grown.finish(Stage::Tasks(last), keys().into_iter().zip(END..));
     undisturbed.finish(Stage::Directory, grown.written.clone());
     let (since, mut batches, mut equal_batches) = (Instant::now(), 0, 0);
     while equal_batches < 2 * LONGEST_SLIDE {

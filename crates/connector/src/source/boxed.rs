@@ -103,6 +103,10 @@ impl<S: Source + ?Sized> Source for Box<S> {
         (**self).is_idle(request, waker)
     }
 
+    fn can_hurry(&self) -> bool {
+        (**self).can_hurry()
+    }
+
     fn is_behind(&self) -> bool {
         (**self).is_behind()
     }

@@ -9,7 +9,8 @@ use crate::task::Task;
 /// The tasks of an application that another one continues, each with the last positions of one source.
 pub type FormerPositions<'a> = &'a [(Task, &'a [PartitionPosition])];
 
-pub(super) fn by_partition(
+/// Returns the positions of the partitions that a task `reads`.
+pub fn by_partition(
     former: FormerPositions<'_>,
     reads: &dyn Fn(&str) -> Result<bool>,
 ) -> Result<Vec<PartitionPosition>> {

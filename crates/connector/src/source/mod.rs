@@ -19,6 +19,8 @@ pub mod partitioned;
 mod planned;
 mod record;
 mod relay;
+#[doc(hidden)]
+pub mod server_waits;
 mod status;
 mod table;
 
@@ -28,6 +30,8 @@ pub use chunks::{Chunks, OnMalformed, without_record};
 pub use decode::{Decode, DecodeWith, Json, Raw, Utf8};
 pub use events::{SourceEvent, SourceEvents};
 pub use inherit::FormerPositions;
+#[doc(hidden)]
+pub use inherit::by_partition;
 pub use output::{FedRecord, MalformedRecord, RecordId, SourceOutput};
 pub use partitioned::{PartitionedLog, PartitionedSource};
 pub use planned::PlannedBatches;
@@ -337,6 +341,12 @@ pub trait Source: Send + 'static {
     /// between two multiples of the interval, so it must return false if it limits its own rate. Must be fast. Default: false.
     fn is_behind(&self) -> bool {
         false
+    }
+
+    /// Returns whether the source may be planned between two multiples of the interval, for the backlog of another one.
+    #[doc(hidden)]
+    fn can_hurry(&self) -> bool {
+        self.is_behind()
     }
 
     /// Returns whether a start without this plan would still find its records. A first plan may also fix where the source begins.

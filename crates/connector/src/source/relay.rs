@@ -69,6 +69,12 @@ pub trait RelayWriter: Send {
         Err(Error::configuration("order_by needs a relay that implements write_by_key, such as KafkaTopic"))
     }
 
+    /// Returns whether a write that has failed with [`Retry`](crate::ErrorKind::Retry) can be repeated, and then counts once. A receiver
+    /// then repeats it until it succeeds. Default: false, and the error stops the context.
+    fn can_repeat(&self) -> bool {
+        false
+    }
+
     /// Gives all later records this header. Returns false if the log has no headers, which is the default.
     fn set_header(&mut self, _name: &'static str, _value: &'static str) -> bool {
         false

@@ -103,7 +103,7 @@ impl Calls {
     /// Sets the number of requests of `call_after_commit` without an outcome at which the sources are held back. Default: 10,000.
     ///
     /// Requests of up to 32 MiB in all do not count: calls that fail while the service answers others, the requests behind them, and those
-    /// that were open at the start.
+    /// that were open at the last start or recovery.
     ///
     /// ```
     /// # fn f(calls: millpond::calls::Calls) {

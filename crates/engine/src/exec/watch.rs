@@ -7,6 +7,7 @@ use std::time::{Duration, Instant};
 
 use millpond_connector::error::{Error, ErrorKind, Result};
 use millpond_connector::guard;
+use millpond_connector::source::server_waits::ServerWaits;
 use millpond_connector::time::BatchTime;
 
 /// The Python package adds its stacks to what is logged with this target.
@@ -21,6 +22,8 @@ pub(crate) struct Watch {
     is_asked: AtomicBool,
     is_interrupted: AtomicBool,
     batch: Mutex<Option<Watched>>,
+    /// Those of the sources that the batch reads. Each is a sign of life.
+    pub(crate) server_waits: ServerWaits,
 }
 
 #[derive(Debug)]
@@ -114,7 +117,7 @@ impl Watch {
     pub(crate) fn look(&self, now: Instant) -> Option<Sighting> {
         let mut watched = lock(&self.batch);
         let Watched { batch, began, last_sign, output, tasks } = watched.as_mut()?;
-        if !self.is_asked.swap(true, Ordering::SeqCst) {
+        if !self.is_asked.swap(true, Ordering::SeqCst) || self.server_waits.is_any() {
             *last_sign = now;
         }
         let operator =

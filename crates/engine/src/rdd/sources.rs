@@ -99,7 +99,7 @@ impl<T: Send + 'static> Compute<T> for SourceRdd<T> {
             came_singly: false,
         };
         let (outcome, noted) = parsed_later::counting(|| {
-            self.partitions[partition].compute(&mut output)?;
+            task.watch().server_waits.count(|| self.partitions[partition].compute(&mut output))?;
             if output.chunk.is_empty() { Ok(()) } else { (output.out)(std::mem::take(&mut output.chunk)) }
         });
         outcome?;

@@ -53,6 +53,7 @@ erased! {
     is_fetching(&Self, request: &PlanRequest) -> bool;
     has_pending(&Self) -> bool;
     is_behind(&Self) -> bool;
+    can_hurry(&Self) -> bool;
     can_plan_again(&Self, plan: &Plan, is_first: bool) -> bool;
     awaits_correction(&Self) -> bool;
     was_withdrawn(&mut Self, plan: &Plan);

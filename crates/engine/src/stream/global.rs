@@ -189,11 +189,13 @@ impl<'g, S: Value + Sync> GlobalState<'g, S> {
     }
 
     /// Declares that all tasks compute the same value, from a source for every task that nothing else reads. A rescale then gives each
-    /// task the value and the position of the first, and copies the files with this prefix. It is public for deployed models.
+    /// task the value and the position of the first, and copies the files with this prefix. `retired` is its source outside of a
+    /// cluster. It is public for deployed models.
     #[doc(hidden)]
-    pub fn replicated(self, source: &str, file_prefix: &str) -> Self {
+    pub fn replicated(self, source: &str, retired: &str, file_prefix: &str) -> Self {
         self.stream.graph.with_parts(|parts| {
             parts.replicated.extend([self.stream.label.clone(), source.into()]);
+            parts.retired.push(retired.into());
             parts.shared_files.push(file_prefix.into());
         });
         self

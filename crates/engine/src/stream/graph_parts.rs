@@ -47,6 +47,8 @@ pub(crate) struct GraphParts {
     pub(crate) plain_windows: BTreeMap<String, Option<super::Home>>,
     /// The states that are the same in all tasks, and their sources.
     pub(crate) replicated: Vec<Arc<str>>,
+    /// The sources that these states have outside of a cluster. No source of the program continues them.
+    pub(crate) retired: Vec<String>,
     /// How the names of their files in the store of checkpoints begin.
     pub(crate) shared_files: Vec<String>,
     /// The sources of pushes that go through a topic.

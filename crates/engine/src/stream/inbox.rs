@@ -56,14 +56,6 @@ impl Inbox {
         Ok(super::unlabelled(record)?.is_some_and(|record| (self.route)(&record) != Route::Nowhere))
     }
 
-    /// Returns whether a checkpoint has records in the inbox of a shuffle, besides its ledger.
-    pub(crate) fn holds_records(checkpoint: &millpond_state::Manifest, shuffle: &str) -> bool {
-        checkpoint
-            .operators
-            .iter()
-            .any(|stored| stored.name.strip_suffix(INHERITED) == Some(shuffle) && stored.keys > 1)
-    }
-
     pub(super) fn new(shuffle: &str, route: fn(&Shuffled) -> Route) -> Self {
         Inbox {
             shuffle: shuffle.to_owned(),

@@ -72,6 +72,7 @@ pub use updates::{Updated, Updates, Values};
 pub(crate) use as_table::GROUPS;
 pub(crate) use cadence::{Cadence, NextDue};
 pub(crate) use delivery::label::unlabelled;
+pub(crate) use event::progress::PROGRESS;
 pub(crate) use event::shuffle::route as route_of_event;
 pub(crate) use fingerprint::{Fingerprint, keys_have_moved};
 pub(crate) use fingerprint::{TABLE, of_view};

@@ -98,6 +98,12 @@ impl<'g, T: Serialize + DeserializeOwned + Send + 'static> DStream<'g, T> {
     /// # }
     /// ```
     pub fn gather(self, name: &str) -> DStream<'g, T> {
+        self.gather_changes(name, true)
+    }
+
+    /// Like [`gather`](Self::gather). A record can become a dead letter there only if no later one takes it back. It is public for SQL.
+    #[doc(hidden)]
+    pub fn gather_changes(self, name: &str, only_appends: bool) -> DStream<'g, T> {
         let graph = self.graph.clone();
         let Some(storage) = graph.cluster() else { return self };
         let name = &graph.first_name(name);
@@ -109,12 +115,9 @@ impl<'g, T: Serialize + DeserializeOwned + Send + 'static> DStream<'g, T> {
             |record| serde_json::to_value(record),
             move |record, _, out| wire.to_shard(0, &(), record, out),
         );
-        graph
-            .add_shuffle(name, source, |_| Route::ByShard, outgoing)
-            .divisible(true)
-            .try_map(move |record| wire.value(&record.value))
-            .screened(name)
-            .in_scope(Scope::Gathered)
+        let received = graph.add_shuffle(name, source, |_| Route::ByShard, outgoing).divisible(true);
+        let records = received.try_map(move |record| wire.value(&record.value));
+        if only_appends { records.screened(name) } else { records }.in_scope(Scope::Gathered)
     }
 
     /// Writes each batch to a sink, and then `trailer`, which is computed after all records.

@@ -98,6 +98,9 @@ pub(crate) trait AnySource: Send {
     fn is_idle(&mut self, _: &PlanRequest, _: &Waker) -> Result<bool> {
         Ok(false)
     }
+    fn can_hurry(&self) -> bool {
+        false
+    }
     fn is_behind(&self) -> bool {
         false
     }
@@ -264,6 +267,10 @@ impl AnySource for Guarded {
     }
     fn is_idle(&mut self, request: &PlanRequest, waker: &Waker) -> Result<bool> {
         self.call(Place::SourcePlan, |source| source.is_idle(request, waker))
+    }
+
+    fn can_hurry(&self) -> bool {
+        self.report(self.source.ask(Place::SourceHasPending, |source| source.can_hurry()))
     }
 
     fn is_behind(&self) -> bool {

@@ -20,6 +20,8 @@ use crate::sink::{Failure, Librdkafka, Placement, TransactionalProducer};
 const VERSION: u8 = 1;
 /// Time between two attempts of a write.
 const RETRY_PAUSE: Duration = Duration::from_millis(100);
+/// Time after which a write that will be repeated reports its error.
+const REPORT_AFTER: Duration = Duration::from_secs(20);
 
 #[derive(Default)]
 struct Cursor {
@@ -55,6 +57,8 @@ pub(super) struct ExclusiveWriter {
     cursors: OwnTopic,
     /// That of the current write, or of the last one.
     cursor: Cursor,
+    /// The last write has failed, so the next one repeats it under its number.
+    is_in_doubt: bool,
     header: Option<(&'static str, &'static str)>,
     /// `None` after an error.
     producer: Option<TransactionalProducer>,
@@ -71,7 +75,7 @@ fn error_of(failure: Failure) -> Error {
 impl ExclusiveWriter {
     /// Fences earlier writers, and returns their last positions.
     pub(super) fn open(mut topic: KafkaTopic, application: &str) -> Result<(Self, Vec<u8>)> {
-        let KafkaTopic { brokers, name, settings, broker_timeout } = &topic;
+        let KafkaTopic { brokers, name, settings, broker_timeout, .. } = &topic;
         settings.check_sink()?;
         let (clients, id): (Arc<dyn Cluster>, _) = (Arc::new(Librdkafka), topic.transactional_id(application));
         let place = Place { topic: topic.cursor_topic(), partition: 0, partitions: 1 };
@@ -79,8 +83,16 @@ impl ExclusiveWriter {
         let found = cursors.describe(name)?;
         cursors.create(found.as_ref().map_or(1, |found| found.replicas.max(1)))?;
         fit(&mut topic.settings, sizes(&found.and_then(|found| cursors.limits(&found.name))));
-        let mut writer =
-            ExclusiveWriter { topic, clients, id, cursors, cursor: Cursor::default(), header: None, producer: None };
+        let mut writer = ExclusiveWriter {
+            topic,
+            clients,
+            id,
+            cursors,
+            cursor: Cursor::default(),
+            is_in_doubt: false,
+            header: None,
+            producer: None,
+        };
         let producer = writer.fence()?;
         let positions = writer.stored(true)?.positions;
         // Tells earlier writers that they were replaced.
@@ -152,6 +164,10 @@ impl ExclusiveWriter {
 }
 
 impl RelayWriter for ExclusiveWriter {
+    fn can_repeat(&self) -> bool {
+        !self.topic.has_time_limit
+    }
+
     fn set_header(&mut self, name: &'static str, value: &'static str) -> bool {
         self.header = Some((name, value));
         true
@@ -164,20 +180,23 @@ impl RelayWriter for ExclusiveWriter {
             let record = records.record().key([0]).value(value);
             self.header.iter().fold(record, |record, (name, value)| record.header(name, value)).end();
         }
-        self.cursor.number += 1;
+        self.cursor.number += u64::from(!self.is_in_doubt);
         self.cursor.positions = positions.to_vec();
-        let mut deadline = None;
+        let (mut deadline, limit) = (None, if self.can_repeat() { REPORT_AFTER } else { self.topic.broker_timeout });
         loop {
             match self.attempt(&records) {
                 // Counted from the first failure, so that a process that was paused finds out whether it was replaced.
                 Err(error)
                     if error.kind() == ErrorKind::Retry
-                        && Instant::now() < *deadline.get_or_insert_with(|| after(self.topic.broker_timeout)) =>
+                        && Instant::now() < *deadline.get_or_insert_with(|| after(limit)) =>
                 {
                     tracing::warn!(topic = self.topic.name, %error, "a write of received records failed, and is retried");
                     self.clients.sleep(RETRY_PAUSE);
                 }
-                outcome => return outcome,
+                outcome => {
+                    self.is_in_doubt = outcome.is_err();
+                    return outcome;
+                }
             }
         }
     }

@@ -34,13 +34,14 @@ pub struct KafkaTopic {
     name: String,
     pub(crate) settings: Settings,
     broker_timeout: Duration,
+    has_time_limit: bool,
 }
 
 impl KafkaTopic {
     /// Names the topic. `brokers` is a comma-separated list of `host:port`. Does not connect.
     pub fn on(brokers: impl Into<String>, topic: impl Into<String>) -> Self {
         let (settings, broker_timeout) = (Settings::default(), Duration::from_secs(5 * 60));
-        KafkaTopic { brokers: brokers.into(), name: topic.into(), settings, broker_timeout }
+        KafkaTopic { brokers: brokers.into(), name: topic.into(), settings, broker_timeout, has_time_limit: false }
     }
 
     /// Sets a librdkafka property of the producer. Those of the connection, such as TLS, apply to the consumer too.
@@ -49,9 +50,10 @@ impl KafkaTopic {
         self
     }
 
-    /// Maximum time that a start or a write waits for an unavailable broker. Default: 5 minutes.
+    /// Maximum time that a start or a write waits for an unavailable broker. Default: 5 minutes, and no limit for the writes
+    /// of a receiver.
     pub fn broker_timeout(mut self, limit: Duration) -> Self {
-        self.broker_timeout = limit;
+        (self.broker_timeout, self.has_time_limit) = (limit, true);
         self
     }
 

@@ -33,7 +33,7 @@ impl SharedWriter {
     }
 
     fn connect(&self) -> Result<Connected<BaseProducer<Reports>>> {
-        let KafkaTopic { brokers, name, settings, broker_timeout } = &self.topic;
+        let KafkaTopic { brokers, name, settings, broker_timeout, .. } = &self.topic;
         settings.check_sink()?;
         let settings = crate::limits::fitted(brokers, name, settings, *broker_timeout)?;
         let ours = [("linger.ms", "1"), ("message.timeout.ms", "0"), ("allow.auto.create.topics", "false")];

@@ -6,15 +6,17 @@ use std::time::Duration;
 
 use millpond_connector::cluster::Task;
 use millpond_connector::source::{
-    Decode, Division, FedRecord, NextTime, Plan, PlanRequest, Prefetch, Replay, Source, SourcePartition, SourceStart,
-    SourceStatus, Use,
+    Decode, Division, FedRecord, FormerPositions, NextTime, PartitionPosition, Plan, PlanRequest, Prefetch, Replay,
+    Source, SourcePartition, SourceStart, SourceStatus, Use, by_partition,
 };
 use millpond_connector::{BatchTime, Error, ErrorKind, Result};
 
+use super::discovery::Discovery;
+use super::options::Subscription;
 use super::partition::{Content, Partition};
 use super::prefetch::Prefetched;
 use super::running::Running;
-use super::{KafkaSource, StartingOffsets, queues};
+use super::{KafkaSource, StartingOffsets, keyed, queues};
 use crate::position::partition_name;
 
 impl<D: Decode> Source for KafkaSource<D> {
@@ -62,6 +64,14 @@ impl<D: Decode> Source for KafkaSource<D> {
     fn reads(&self, partition: &str) -> Result<bool> {
         let (_, number) = crate::position::parse_partition_name(partition)?;
         Ok(self.options.task.as_ref().is_none_or(|task| task.has_partition(number.unsigned_abs())))
+    }
+
+    fn inherit(&self, former: FormerPositions<'_>) -> Result<Vec<PartitionPosition>> {
+        let has_whole_topics = !matches!(self.options.subscription, Subscription::Assigned(_));
+        if let Some(task) = self.options.task.as_ref().filter(|_| self.options.is_co_partitioned && has_whole_topics) {
+            keyed::check_former(former, &Discovery::new(&self.options)?, task)?;
+        }
+        by_partition(former, &|partition| self.reads(partition))
     }
 
     fn seek(&self, position: &[u8], to: millpond_connector::source::SeekTo) -> Result<Vec<u8>> {
@@ -179,6 +189,10 @@ impl<D: Decode> Source for KafkaSource<D> {
 
     fn is_idle(&mut self, _: &PlanRequest, waker: &Waker) -> Result<bool> {
         Ok(self.running.as_ref().is_some_and(|running| running.shared.is_idle(waker)))
+    }
+
+    fn can_hurry(&self) -> bool {
+        self.options.limits.are_open()
     }
 
     fn is_behind(&self) -> bool {

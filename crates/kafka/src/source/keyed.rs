@@ -3,16 +3,19 @@
 //! If the number of partitions is a multiple of the number of tasks, the task of a key is its hash modulo the number of tasks. That
 //! holds for every such topic at any time, so nothing has to be stored to check it.
 
+use std::collections::BTreeMap;
 use std::fmt;
 use std::sync::Arc;
 
 use millpond_connector::cluster::{Task, task_of_record_key};
 use millpond_connector::source::lookup::Lookups;
-use millpond_connector::source::{Decode, RecordRef};
+use millpond_connector::source::{Decode, FormerPositions, RecordRef};
 use millpond_connector::{BoxError, Error, Result};
 
 use super::KafkaSource;
+use super::discovery::Discovery;
 use crate::native::TopicInfo;
+use crate::position::decode_all;
 
 /// Pairs what another decoder returns with the record's key. [`KafkaSource::co_partitioned`] creates it.
 #[derive(Debug)]
@@ -72,8 +75,22 @@ impl std::error::Error for Uneven {}
 
 /// Refuses a topic whose keys would be in other tasks than those of other topics, or than before.
 pub(super) fn check_topic(topic: &TopicInfo, task: &Task) -> Result<()> {
-    let (name, partitions, tasks) = (&topic.name, topic.partitions.len(), task.count);
-    if topic.error.is_some() || partitions.is_multiple_of(tasks as usize) {
+    if topic.error.is_some() { Ok(()) } else { check_count(&topic.name, topic.partitions.len(), task.count) }
+}
+
+/// The same for the topics that former tasks have read.
+pub(super) fn check_former(former: FormerPositions<'_>, discovery: &Discovery, task: &Task) -> Result<()> {
+    let mut counts = BTreeMap::<String, usize>::new();
+    for (_, positions) in former {
+        decode_all(positions)?.into_iter().for_each(|(topic, ..)| *counts.entry(topic).or_default() += 1);
+    }
+    counts.retain(|topic, _| discovery.reads(topic, 0));
+    let checked = counts.iter().try_for_each(|(topic, partitions)| check_count(topic, *partitions, task.count));
+    checked.map_err(|error| error.context("by the old application's last run, so run it again after adding partitions"))
+}
+
+fn check_count(name: &str, partitions: usize, tasks: u32) -> Result<()> {
+    if partitions.is_multiple_of(tasks as usize) {
         return Ok(());
     }
     let what =

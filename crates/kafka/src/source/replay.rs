@@ -13,6 +13,7 @@ use std::time::{Duration, Instant};
 
 use millpond_connector::remedy::KEEP_RECORDS;
 use millpond_connector::remedy::SKIP_LOSS;
+use millpond_connector::source::server_waits::for_server;
 use millpond_connector::{Error, ErrorKind, Result};
 use rdkafka::consumer::Consumer as _;
 use rdkafka::error::{KafkaError, RDKafkaErrorCode as Code};
@@ -380,7 +381,7 @@ impl Replayer {
             // Fetch little beyond the range: it would stay in memory until the partition's next range.
             let left = wanted.records.get().map_or(FETCH as u64, |records| records.saturating_sub(found));
             let most = left.clamp(2, FETCH as u64) as usize;
-            partition.queue.fetch(most, FETCH_WAIT, |fetched| arrived.push(fetched));
+            for_server(|| partition.queue.fetch(most, FETCH_WAIT, |fetched| arrived.push(fetched)));
         }
     }
 

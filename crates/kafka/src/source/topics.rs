@@ -5,7 +5,7 @@ use std::error::Error as _;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use millpond_connector::Result;
+use millpond_connector::{Doubt, Result};
 
 use super::fetcher::{Fetcher, WatchedTopic};
 use super::keyed::Uneven;
@@ -164,10 +164,10 @@ impl Fetcher {
                 }
                 Some(found) if finished.contains(topic) && position.topic_id.is_another(found.id) => {
                     let name = partition_name(topic, key.1);
-                    tracing::info!(
-                        source = self.task.name,
-                        "the topic of {name} was recreated, after it had been read to its end"
+                    let detail = format!(
+                        "the topic of {name} was recreated during downtime, and the old one may have got more records"
                     );
+                    self.task.doubts.part(topic).note(Doubt::UNKNOWN_POSITION, 1, detail);
                     self.restart_partition(key, found.id, 0);
                 }
                 _ => self.check_known(topics, key, *position)?,

@@ -19,6 +19,8 @@ use millpond_connector::guard;
 const PATIENCE: Duration = Duration::from_millis(100);
 /// The same if no plan should come before the listing.
 const LONG_PATIENCE: Duration = Duration::from_secs(10);
+/// Time between two reports of a listing that does not end.
+const OVERDUE_MS: u64 = 40_000;
 /// A directory with more files than this is not listed for every batch.
 pub(super) const MANY_FILES: usize = 1000;
 /// After such a listing, the next waits this many times its duration, up to [`PAUSE_LIMIT`].
@@ -41,7 +43,8 @@ pub(super) struct Look {
 pub(super) struct Looks {
     requests: Sender<Vec<PathBuf>>,
     answers: Receiver<Result<Look>>,
-    is_looking: bool,
+    /// When the listing that is under way has begun, and when it is reported next.
+    looking_ms: Option<(u64, u64)>,
     next: Instant,
 }
 
@@ -61,7 +64,7 @@ impl Looks {
         thread::Builder::new().name(format!("files {source}")).spawn(run).map_err(|error| {
             Error::new(ErrorKind::Retry, format!("cannot start a thread for source `{source}`")).with_source(error)
         })?;
-        Ok(Looks { requests, answers, is_looking: false, next: Instant::now() })
+        Ok(Looks { requests, answers, looking_ms: None, next: Instant::now() })
     }
 
     /// Returns a listing that begins now, or an earlier one if the new one does not finish in time; `None` if there is
@@ -75,17 +78,25 @@ impl Looks {
     ) -> Result<Option<Look>> {
         let earlier = self.receive(Duration::ZERO)?;
         // A listing that has timed out may hang, so nothing waits for it again.
-        if self.is_looking || (!is_manual(clock) && Instant::now() < self.next) {
+        if self.looking_ms.is_some() || (!is_manual(clock) && Instant::now() < self.next) {
             return Ok(earlier);
         }
-        self.is_looking = self.requests.send(strays.to_vec()).is_ok();
+        let now_ms = clock.now_ms();
+        self.looking_ms = self.requests.send(strays.to_vec()).ok().map(|()| (now_ms, now_ms + OVERDUE_MS));
         let patience = if is_needed { LONG_PATIENCE } else { PATIENCE.min(interval / 2) };
         Ok(self.receive(if is_manual(clock) { Duration::MAX } else { patience })?.or(earlier))
     }
 
+    /// Returns for how many seconds a listing has been under way, if it is time to say so.
+    pub(super) fn overdue(&mut self, now_ms: u64) -> Option<u64> {
+        let (began_ms, due_ms) = self.looking_ms.as_mut().filter(|(_, due_ms)| now_ms >= *due_ms)?;
+        *due_ms = now_ms + OVERDUE_MS;
+        Some((now_ms - *began_ms) / 1000)
+    }
+
     fn receive(&mut self, limit: Duration) -> Result<Option<Look>> {
         let Ok(look) = self.answers.recv_timeout(limit) else { return Ok(None) };
-        self.is_looking = false;
+        self.looking_ms = None;
         look.inspect(|look| self.next = look.next).map(Some)
     }
 }

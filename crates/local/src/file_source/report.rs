@@ -77,6 +77,12 @@ impl Report {
         self.remember(path, what);
     }
 
+    /// The same, if the other decision could be right too.
+    pub(super) fn guess(&mut self, path: &Path, what: &str) {
+        self.doubts.note(Doubt::FILE_INCIDENT, 1, format_args!("{} {what}", self.name(path)));
+        self.notice(path, what);
+    }
+
     /// Reports that records may be lost or doubled.
     pub(super) fn incident(&mut self, path: &Path, what: &str) {
         self.doubts.note(Doubt::FILE_INCIDENT, 1, format_args!("{} {what}", self.name(path)));

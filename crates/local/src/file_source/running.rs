@@ -66,6 +66,8 @@ pub(super) struct Running {
     listed: Option<(BatchTime, usize)>,
     /// The last batch has left records to a later one.
     has_backlog: bool,
+    /// A read has found the store away, and no listing has ended since. A further read would hold up its plan as long.
+    is_away: bool,
     pub(super) parked: Parked,
     pub(super) has_refused: Arc<AtomicBool>,
     pub(super) planned: PlannedBatches,
@@ -116,6 +118,7 @@ impl Running {
             listed: None,
             load_ms: None,
             awaits_listing: true,
+            is_away: false,
             parked: Parked::default(),
             has_refused: Arc::default(),
             planned: PlannedBatches::default(),
@@ -219,7 +222,7 @@ impl Running {
 
     /// A program that has lowered the size of batches may want a rate.
     pub(super) fn is_behind(&self) -> bool {
-        self.has_pending() && self.settings.batch_bytes >= BATCH_BYTES
+        self.has_pending() && !self.is_away && self.settings.batch_bytes >= BATCH_BYTES
     }
 
     pub(super) fn status(&self) -> SourceStatus {
@@ -245,13 +248,21 @@ impl Running {
         // Each listing costs time for every file, so a long queue is worked off first.
         let is_busy =
             |(time, queued)| self.queue.len() > MANY_FILES.max(queued / 4) && request.time < time + PAUSE_LIMIT;
-        if self.has_backlog && self.listed.is_some_and(is_busy) {
+        if self.has_backlog && !self.is_away && self.listed.is_some_and(is_busy) {
             return Ok(false);
         }
         // After a new plan, the next start would not know of the withdrawn ones.
         match self.looks.next(&self.strays, request.interval, !self.withdrawn.is_empty(), &*self.clock) {
             Ok(Some(look)) => self.update(look)?,
-            Ok(None) => return Ok(false),
+            Ok(None) => {
+                if let Some(seconds) = self.looks.overdue(self.clock.now_ms()) {
+                    let root = self.place.store.root().display();
+                    let what =
+                        format!("the listing of {root} has not ended after {seconds} s. Check its server or its mount");
+                    self.report.events.error(Error::new(ErrorKind::Retry, what));
+                }
+                return Ok(false);
+            }
             Err(error) if is_outage(&self.place, &error) => {
                 self.report.events.error(error);
                 return Ok(false);
@@ -264,7 +275,7 @@ impl Running {
         let rank = |entry: &Entry| (!(entry.is_whole && entry.rest == Rest::Backlog), entry.live.due_ns);
         queue.sort_by_cached_key(|number| (rank(&entries[*number]), &entries[*number].file.path));
         self.listed = Some((request.time, queue.len()));
-        self.awaits_listing = false;
+        (self.awaits_listing, self.is_away) = (false, false);
         (self.queue, self.strays) = (queue.into(), strays(&self.ledger));
         Ok(true)
     }
@@ -403,7 +414,7 @@ impl Running {
             partitions: Partitions::default(),
         };
         let mut left = Vec::new();
-        self.has_backlog = false;
+        self.has_backlog = self.is_away;
         while !self.has_backlog
             && let Some(number) = self.queue.pop_front()
         {
@@ -444,7 +455,7 @@ impl Running {
                     Some(Err(Obstacle::Changed)) => {}
                     Some(Err(Obstacle::Failed(error))) if is_outage(&self.place, &error) => {
                         report.events.error(error);
-                        self.has_backlog = true;
+                        (self.has_backlog, self.is_away) = (true, true);
                     }
                     Some(Err(Obstacle::Failed(error))) => report.pass_over(&entry.file.path, Concern::Warning, error),
                 }

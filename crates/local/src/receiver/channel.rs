@@ -410,6 +410,10 @@ impl<T: Send + 'static> Source for ChannelSource<T> {
         Ok(self.intake.lock().is_idle(waker))
     }
 
+    fn can_hurry(&self) -> bool {
+        true
+    }
+
     fn has_pending(&self) -> bool {
         self.intake.has_pending()
     }

@@ -94,6 +94,10 @@ impl<R: Receiver, T: Send + 'static> Source for ReceiverSource<R, T> {
         Ok(self.intake.lock().is_idle(waker))
     }
 
+    fn can_hurry(&self) -> bool {
+        true
+    }
+
     fn has_pending(&self) -> bool {
         self.intake.has_pending()
     }

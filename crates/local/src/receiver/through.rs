@@ -43,6 +43,8 @@ pub struct Through<T, R = ()> {
     channel: Option<Arc<Result<ChannelSource<T>>>>,
     /// Whether pushes without a key go to a partition of their process.
     spreads: Arc<AtomicBool>,
+    /// The same for this clone alone. The last one that joins a cluster decides.
+    wants_spread: bool,
     has_transactions: bool,
     kind: PhantomData<fn() -> R>,
 }
@@ -155,7 +157,14 @@ fn forward(
         while let Some((block, outside)) = intake.next_block() {
             let passed = stored.iter_mut().try_for_each(|stored| stored.pass(&block.position()));
             let all = positions::encode(&stored.iter().flat_map(Positions::iter).collect::<Vec<_>>());
-            let write = || writer.write(&layout.split(&block.payload, &block.ids, has_header)?, &all);
+            let write = || loop {
+                match writer.write(&layout.split(&block.payload, &block.ids, has_header)?, &all) {
+                    Err(error) if error.kind() == ErrorKind::Retry && writer.can_repeat() && !intake.is_abandoned() => {
+                        outside.events.error(error)
+                    }
+                    outcome => return outcome,
+                }
+            };
             let panicked = |text| Error::new(ErrorKind::Restart, format!("the writer of the topic panicked: {text}"));
             match passed.and_then(|()| guard::caught(write).map_err(panicked)?) {
                 Ok(()) => intake.block_relayed(&block, stored.clone().unwrap_or_default()),
@@ -187,6 +196,7 @@ impl<T, R> Through<T, R> {
             receiver: Mutex::default(),
             channel: None,
             spreads: Arc::default(),
+            wants_spread: false,
             has_transactions: false,
             kind: PhantomData,
         }
@@ -248,6 +258,7 @@ impl<T: Send + 'static, R: 'static> Source for Through<T, R> {
     }
 
     fn join_cluster(&mut self) {
+        self.spreads.store(self.wants_spread, Ordering::Relaxed);
         if self.has_transactions {
             Doubts::here().foresee(Doubt::SPLIT_TRANSACTIONS, SPLITS);
         }
@@ -259,7 +270,7 @@ impl<T: Send + 'static, R: 'static> Source for Through<T, R> {
         let has_no_key =
             matches!(self.channel.as_deref(), Some(Ok(ChannelSource { key_of: None, id_retention: None, .. })));
         if has_no_key && !Doubt::UNORDERED_PUSHES.is_prevented() {
-            self.spreads.store(true, Ordering::Relaxed);
+            self.wants_spread = true;
             Doubt::UNORDERED_PUSHES.raise("each process pushes to a partition of its own, so a push can overtake one that another has acknowledged")?;
         }
         self.reader().divide(task)
@@ -364,6 +375,10 @@ impl<T: Send + 'static, R: 'static> Source for Through<T, R> {
 
     fn is_idle(&mut self, request: &PlanRequest, waker: &Waker) -> Result<bool> {
         self.reader().is_idle(request, waker)
+    }
+
+    fn can_hurry(&self) -> bool {
+        self.reader().can_hurry()
     }
 
     fn is_behind(&self) -> bool {

@@ -274,10 +274,11 @@ fn add_state<'g>(
     topic: Option<Arc<dyn Relay>>,
 ) -> Result<(Route, GlobalState<'g, Deployment>)> {
     let (name, label, of_topic) = (name.clone(), name.clone(), format!("{name}.topic"));
+    let of_log = format!("{name}.files");
     let (route, updates) = match (files.clone(), topic) {
         (None, _) => {
             let (pusher, source) = channel();
-            (Route::Log(pusher), graph.source(&format!("{name}.files"), source))
+            (Route::Log(pusher), graph.source(&of_log, source))
         }
         (Some(files), Some(topic)) => {
             let records = graph.source_for_every_task(&of_topic, topic.source());
@@ -328,7 +329,8 @@ fn add_state<'g>(
             }
             Ok(changed)
         });
-    let state = if let Route::Cluster(files, _) = &route { state.replicated(&of_topic, &files.prefix) } else { state };
+    let state =
+        if let Route::Cluster(files, _) = &route { state.replicated(&of_topic, &of_log, &files.prefix) } else { state };
     Ok((route, state.updated()))
 }
 

@@ -26,7 +26,8 @@ class Calls:
     max_open: int = 10_000
     """The number of requests of `call_after_commit` without an outcome at which the sources are held back.
 
-    Up to 32 MiB do not count: calls that fail while others are answered, the requests behind them, and those open at the start.
+    Up to 32 MiB do not count: calls that fail while others are answered, the requests behind them, and those open at the last
+    start or recovery.
     """
 
 

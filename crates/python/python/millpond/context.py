@@ -326,6 +326,7 @@ class StreamingContext:
         """Continues a stopped application that has another number of tasks, and ends it for good.
 
         `application` and `cluster` are those of the old program. This one needs a new name, directory and place for checkpoints.
+        A single task continues several only with the same program, and after `draining=True`.
 
         `repeat_output_since` names a savepoint of it. This one then continues from there, and sinks get the output since then again.
         """

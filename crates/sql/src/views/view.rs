@@ -261,8 +261,9 @@ impl<'g> UntypedView<'g> {
     fn by_key(self, result: u64, key: Vec<usize>, row: Vec<usize>) -> Result<DStream<'g, (Row, Vec<Change>)>> {
         Chunk::of(&self.schema, &[]).map_err(|error| self.at(refused(error)))?;
         let gather = (!self.flow.facts.is_gathered).then(|| format!("{}.sql-result", self.name));
+        let only_appends = self.flow.facts.only_appends;
         let rows = self.defined(Some(result)).keyed(Split { key, row, side: None });
-        Ok(gather.iter().fold(rows, |rows, name| rows.gather(name)).group_by_key())
+        Ok(gather.iter().fold(rows, |rows, name| rows.gather_changes(name, only_appends)).group_by_key())
     }
 }
 

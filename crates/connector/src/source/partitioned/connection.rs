@@ -10,6 +10,7 @@ use super::survey::Survey;
 use crate::Backoff;
 use crate::error::{Error, ErrorKind, Result};
 use crate::guard::{self, Place, UserCode};
+use crate::source::server_waits::for_server;
 use crate::source::{OwnedRecord, RecordDetails};
 use crate::task::Task;
 
@@ -111,7 +112,7 @@ pub(super) fn retry<R>(
                     return Err(error);
                 }
                 report(error);
-                std::thread::sleep(wait);
+                for_server(|| std::thread::sleep(wait));
             }
             outcome => return outcome,
         }

@@ -22,6 +22,11 @@ impl Default for PartitionLimits {
 }
 
 impl PartitionLimits {
+    /// Returns whether only the engine limits the size of a batch.
+    pub fn are_open(&self) -> bool {
+        self.max_records.or(self.max_rate).is_none()
+    }
+
     /// Returns the limits for a batch.
     pub fn of_batch(&self, request: &PlanRequest) -> Limits {
         let of_rate =

@@ -262,7 +262,7 @@ impl<K: Ord + Clone, B: Buffer, O> Queues<K, B, O> {
         let ready = self.partitions.values().filter(|queue| !queue.is_held_back && !queue.waiting.is_empty());
         let unplanned: u64 =
             ready.clone().filter(|queue| queue.planned.is_none()).map(|queue| queue.waiting_records).sum();
-        limits.max_records.or(limits.max_rate).is_none()
+        limits.are_open()
             && (unplanned >= AHEAD_FLOOR || ready.into_iter().any(|queue| queue.is_behind && queue.planned.is_some()))
     }
 

@@ -361,6 +361,10 @@ impl<L: PartitionedLog, D: Decode> Source for PartitionedSource<L, D> {
         Ok(self.running.as_ref().is_some_and(|running| running.shared.is_idle(waker)))
     }
 
+    fn can_hurry(&self) -> bool {
+        self.options.limits.are_open()
+    }
+
     fn is_behind(&self) -> bool {
         self.running.as_ref().is_some_and(|running| running.shared.queues().are_behind(&self.options.limits))
     }

@@ -50,6 +50,8 @@ pub(crate) struct Names<'a> {
     pub(crate) sources: &'a [&'a str],
     pub(crate) sinks: &'a [&'a str],
     pub(crate) removed: &'a [String],
+    /// Sources that Millpond has added to an earlier program, and not to this one.
+    pub(crate) retired: &'a [String],
     pub(crate) renamed: &'a [(String, String)],
     /// Of the current program.
     pub(crate) fingerprint: &'a Fingerprint,
@@ -152,7 +154,7 @@ impl Names<'_> {
                 .iter()
                 .chain(self.sources.iter().filter(is_former))
                 .find(|new| kind.is_none() || kind == self.fingerprint.kind_of(new));
-            if let Some(new) = of_its_kind {
+            if let Some(new) = of_its_kind.filter(|_| self.retired.iter().all(|retired| retired != name)) {
                 return Err(Error::configuration(format!(
                     "source `{name}` is not in the program any more, and `{new}` is new: it would be read from its beginning. If it is the same \
                      source, call .renamed(\"{name}\", \"{new}\") {ON_THE_BUILDER}; if not, call .removed(\"{name}\")"

@@ -16,6 +16,7 @@ impl ClusterMember for Shown {
     fn overview(&self) -> Overview {
         let status = self.0.status();
         let level = match status.counts() {
+            _ if status.tasks.iter().any(|task| task.trouble.is_some()) => Level::Bad,
             [_, 0, 0] => Level::Good,
             [_, _, 0] => Level::Warning,
             _ => Level::Bad,

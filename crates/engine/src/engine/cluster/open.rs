@@ -19,7 +19,7 @@ use crate::engine::context::supervisor;
 use crate::engine::context::{StreamingContext, described};
 use crate::engine::driver::resources::Resources;
 use crate::engine::stored::directory::{self, RESTORING};
-use crate::engine::stored::rescale::Predecessor;
+use crate::engine::stored::rescale::{NewSinks, Predecessor};
 use crate::engine::task::join::Joining;
 use crate::engine::task::throttle::Throttle;
 
@@ -103,13 +103,14 @@ impl Builder {
 
 impl Builder<InCluster> {
     /// Continues an application that has another number of tasks, with its state, its positions and the records in its shuffles.
-    /// `cluster` is what that application had. This one needs a new id, a new directory, and at least two tasks.
+    /// `cluster` is what that application had. This one needs a new id and a new directory. A single task has no shuffles, so it
+    /// continues several only with the same program, and after [`draining`](Self::draining).
     ///
     /// Stop all processes of the old application gracefully. The first start of this one then ends it for good, and divides its
     /// state. Keep the call in all processes until every task has started. Readers of the output see every result once.
     ///
     /// A task fails, before anything is changed, if the old application still runs, or has a source or state that cannot be
-    /// divided. The error says what to do. An `ObjectSink` needs a new prefix.
+    /// divided, or if a sink refuses the program. The error says what to do. An `ObjectSink` needs a new prefix.
     ///
     /// ```
     /// # use millpond::{Builder, InCluster, StreamingContext};
@@ -167,7 +168,7 @@ impl Builder<InCluster> {
         self
     }
 
-    /// Checks the pipeline. `describe` runs once for each task that this process starts, so it may not give away what it has captured:
+    /// Checks the pipeline. `describe` runs for that, and again for each task that this process starts, so it may not give away what it has captured:
     /// clone it inside.
     ///
     /// ```
@@ -243,18 +244,14 @@ impl Builder<InCluster> {
         resources.throttle.check()?;
         resources.doubts = Some(doubts.clone());
         resources.handover_timeout = storage.member.handover_timeout;
-        if let Some((application, before)) = predecessor {
-            let before = before?;
-            if count == 1 && before.count > 1
-                || application == settings.application
-                || !(1..=shards).contains(&before.count)
-            {
-                return Err(Error::configuration(format!(
-                    "rescale_from(\"{application}\", ..): this application needs another id than that one, and 2 to {shards} tasks, unless both have one. \
-                     That one has 1 to {shards}. One process can run all tasks"
-                )));
-            }
-            resources.predecessor = Some(Arc::new(Predecessor::new(&application, before, savepoint)));
+        resources.has_copies = storage.member.followers > 0 || storage.member.standbys > 0;
+        let predecessor = predecessor.map(|(id, before)| before.map(|before| (id, before))).transpose()?;
+        if let Some((application, before)) = &predecessor
+            && (*application == settings.application || !(1..=shards).contains(&before.count))
+        {
+            return Err(Error::configuration(format!(
+                "rescale_from(\"{application}\", ..): this application needs another id than that one, which has 1 to {shards} tasks"
+            )));
         }
         let mut tasks = Tasks {
             process: millpond_wal::Process::this(),
@@ -279,6 +276,11 @@ impl Builder<InCluster> {
             console: self.console,
             describe: Arc::new(describe),
         };
+        let former_count =
+            predecessor.as_ref().map(|(_, before)| before.count).filter(|before| count == 1 && *before > 1);
+        let divided = former_count.map(|count| tasks.describe_for(count, &doubts));
+        // All processes ask the sinks of the first task, which also has those that only it runs.
+        let sinks = predecessor.is_some().then(|| tasks.describe_for(count, &doubts));
         // Reports what is wrong with the pipeline here, and not on a thread of its first task.
         let (mut settings, storage) = tasks.settings_of(tasks.storage.only.as_ref().map_or(0, |only| only.start));
         let parts = described(&mut settings, &doubts, Some(&storage), Replace::default(), Box::new(&*tasks.describe))?;
@@ -303,8 +305,13 @@ impl Builder<InCluster> {
                 Port::ADVICE
             )));
         }
-        // The program can add a file before any task has begun, and numbers it after those that exist.
-        tasks.resources.predecessor.iter().try_for_each(|old| old.copy_shared_files(&storage, &parts))?;
+        if let Some(((application, before), sinks)) = predecessor.zip(sinks) {
+            let sinks = NewSinks::take(&tasks.settings_of(0).1.task, &mut sinks?);
+            let old = Predecessor::new(&application, before, savepoint, divided, sinks);
+            // The program can add a file before any task has begun, and numbers it after those that exist.
+            old.copy_shared_files(&storage, &parts)?;
+            tasks.resources.predecessor = Some(Arc::new(old));
+        }
         (tasks.fingerprint, tasks.hops) = (parts.fingerprint, parts.hops);
         (tasks.readable, tasks.homes, tasks.after_commit) = (parts.readable, parts.homes, parts.after_commit);
         Ok(ClusterContext { tasks: Arc::new(tasks) })
@@ -448,9 +455,18 @@ impl Tasks {
     }
 
     pub(super) fn heartbeat_timeout(&self) -> Duration {
-        let member = &self.storage.member;
-        let has_copies = member.followers > 0 || member.standbys > 0;
-        member.heartbeat_timeout.unwrap_or(Duration::from_millis(if has_copies { 500 } else { 3_000 }))
+        let default_ms = if self.resources.has_copies { 500 } else { 3_000 };
+        self.storage.member.heartbeat_timeout.unwrap_or(Duration::from_millis(default_ms))
+    }
+
+    /// Describes the program for the first of so many tasks. It never runs like that, so its doubts do not count.
+    fn describe_for(&self, count: u32, doubts: &Doubts) -> Result<GraphParts> {
+        let storage = ClusterStorage { count, ..self.storage.clone() }.of_task(&self.settings.application, 0);
+        let (mut settings, describe) = (self.settings.clone(), Box::new(&*self.describe));
+        doubts
+            .of_task()
+            .watch(|| described(&mut settings, &Doubts::here(), Some(&storage), Replace::default(), describe))
+            .0
     }
 
     pub(super) fn settings_of(&self, number: u32) -> (Settings, TaskStorage) {

@@ -37,6 +37,8 @@ const JOIN_LIMIT: Duration = Duration::from_secs(60);
 const CLOCK_LIMIT_MS: u64 = 10_000;
 /// Number of heartbeats within their timeout.
 const HEARTBEATS: u64 = 5;
+/// Maximum length of the trouble of a task in a heartbeat. The task's own page has all of it.
+const TROUBLE_CHARS: usize = 200;
 
 pub(super) struct Process {
     tasks: Arc<Tasks>,
@@ -287,6 +289,12 @@ impl Process {
         self.report.describe(&mut self.me, &state.roster, threads);
         let now_ms = self.now_ms();
         self.placement.forget_obstacles(&mut self.me, &state.roster, now_ms);
+        let (least_ms, clock_ms) = (self.tasks.settings.interval_ms(), self.tasks.clock.now_ms());
+        let trouble = |(task, slot): (&u32, &Slot)| {
+            let trouble = slot.owned()?.status.read().trouble(least_ms, clock_ms)?;
+            Some((*task, trouble.chars().take(TROUBLE_CHARS).collect()))
+        };
+        self.me.troubles = state.slots.iter().filter_map(trouble).collect();
     }
 
     /// Sends a heartbeat if one is due, or if others wait for what has changed.

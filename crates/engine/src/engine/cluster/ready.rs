@@ -133,8 +133,9 @@ impl RunningCluster {
             (settings, parts) = describe(&routes)?;
         }
         routes.translate(&mut settings, &parts);
-        fit::check_program(&stored, &parts, &settings, &path_of(&tasks.settings)?)?;
-        check_steps(&tasks.storage, &tasks.settings.application, &routes, &parts)
+        let directory = path_of(&tasks.settings)?;
+        fit::check_program(&stored, &parts, &settings, &directory)?;
+        check_steps(&tasks.storage, &tasks.settings.application, &routes, &parts, &directory)
     }
 
     fn try_store(&self) -> Result<()> {

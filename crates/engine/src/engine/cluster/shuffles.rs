@@ -1,6 +1,7 @@
 //! Opens a task whose program may have renamed or removed a shuffle. What waits in a shuffle is state.
 
 use std::collections::BTreeMap;
+use std::path::Path;
 
 use millpond_state::Snapshot;
 
@@ -9,9 +10,11 @@ use crate::engine::base::routes::Routes;
 use crate::engine::context::StreamingContext;
 use crate::engine::driver::start::Opened;
 use crate::engine::stored::checkpoints::Checkpoints;
+use crate::engine::stored::directory::TRANSFER;
+use crate::engine::stored::fit;
 use crate::engine::stored::names::batch_of;
 use crate::engine::stored::record::{TaskHistory, TaskRecord};
-use crate::stream::{GraphParts, Inbox, Route, route_of_event, unlabelled};
+use crate::stream::{GraphParts, Inbox, PROGRESS, Route, route_of_event, unlabelled};
 use millpond_connector::cluster::{ClusterStorage, Shuffled, TaskStorage};
 use millpond_connector::controls;
 use millpond_connector::doubt::Doubt;
@@ -46,7 +49,7 @@ pub(super) fn open_task(
     let Opened { parts, settings, directory, .. } = &mut context.opened;
     parts.first_names.clone_from(&routes.first_names);
     routes.translate(settings, parts);
-    check_steps(cluster, application, &routes, parts)?;
+    check_steps(cluster, application, &routes, parts, &directory.path().join(TRANSFER))?;
     let is_gone = |name: &&String| parts.sources.iter().all(|source| **source.name() != ***name);
     for name in routes.shuffles.iter().filter(is_gone) {
         if settings.removed.contains(name) {
@@ -55,7 +58,7 @@ pub(super) fn open_task(
         }
         let snapshot = Snapshot::newest(directory.snapshots.clone())?.snapshot;
         let mut operators = snapshot.iter().flat_map(|snapshot| &snapshot.manifest().operators);
-        let has_watermarks = operators.any(|operator| operator.name == format!("{name}/progress"));
+        let has_watermarks = operators.any(|operator| operator.name == format!("{name}{PROGRESS}"));
         // Those for all tasks count. In a rolling deployment, the last writer thus finds what it has sent to tasks that no longer read.
         let mut waiting = 0;
         let mut count = |record: Shuffled| {
@@ -103,10 +106,13 @@ pub(super) fn check_steps(
     application: &str,
     stored: &Routes,
     parts: &GraphParts,
+    directory: &Path,
 ) -> Result<()> {
     let tasks = || (0..cluster.count).map(|number| cluster.of_task(application, number));
     for inbox in stored.with_other_steps(parts) {
-        let Some(why) = tasks().find_map(|task| why_not_empty(&task, inbox).transpose()).transpose()? else { continue };
+        let Some(why) = tasks().find_map(|task| why_not_empty(&task, inbox, directory).transpose()).transpose()? else {
+            continue;
+        };
         // A task that has made the change has found the shuffles empty, and has recorded that with its first records.
         for task in tasks() {
             let routes =
@@ -126,15 +132,16 @@ pub(super) fn check_steps(
     Ok(())
 }
 
-fn why_not_empty(task: &TaskStorage, inbox: &Inbox) -> Result<Option<String>> {
+fn why_not_empty(task: &TaskStorage, inbox: &Inbox, directory: &Path) -> Result<Option<String>> {
     let history = TaskHistory::read(&*task.log)?;
     let Some(name) = history.newest_checkpoint() else { return Ok(None) };
     if history.end().map(|(planned, _)| planned) > batch_of(&name) {
         return Ok(Some(format!("{} still runs, or was killed", task.task)));
     }
-    let mut waits = Inbox::holds_records(&Checkpoints::new(&task.checkpoints).find(&name)?.manifest, &inbox.shuffle);
-    let positions = committed_positions(task, &inbox.shuffle)?;
+    let (files, positions) = (Checkpoints::new(&task.checkpoints), committed_positions(task, &inbox.shuffle)?);
+    let mut waits = false;
     task.log
         .read_shuffled(&inbox.shuffle, &positions, &mut |record| inbox.is_of_program(&record).map(|is| waits |= is))?;
+    waits = waits || fit::holds_records((&files, &files.find(&name)?), (&inbox.shuffle, inbox), directory)?;
     Ok(waits.then(|| format!("records wait in it for {}", task.task)))
 }

@@ -68,6 +68,8 @@ pub struct TaskStatus {
     pub standbys: Vec<String>,
     /// If it has ended three owners in a row: the batch and its offsets. Only another version of the program takes it then.
     pub parked: Option<String>,
+    /// What is wrong while it runs: it waits for a server or an overdue operator, or a source reports an error.
+    pub trouble: Option<String>,
 }
 
 /// A change of a task's owner, in a [`ClusterStatus`].
@@ -114,7 +116,6 @@ impl ClusterStatus {
         Ok(true)
     }
 
-    /// Reads the member log to its end.
     /// Leaves an order for a task, and unparks it.
     #[doc(hidden)]
     pub fn give(tasks: &dyn Tasks, application: &str, task: u32, order: Order) -> Result<GivenOrder> {
@@ -140,6 +141,7 @@ impl ClusterStatus {
         Ok(ClusterStatus::roster(&*tasks.members(application)?, application)?.orders.into_values().collect())
     }
 
+    /// Reads the member log to its end.
     fn roster(log: &dyn MemberLog, application: &str) -> Result<Roster> {
         let (mut tail, mut roster, since) = (log.tail()?, Roster::default(), Instant::now());
         // If all processes are dead, the log does not show that time has passed.
@@ -183,6 +185,7 @@ impl ClusterStatus {
                 followers: named(&|member| matches!(member.role(number), Some(Role::Follower | Role::CatchingUp))),
                 standbys: named(&|member| member.role(number) == Some(Role::Standby)),
                 parked,
+                trouble: owner.and_then(|owner| owner.troubles.get(&number)).cloned(),
             }
         };
         let member = |(_, member, is_alive): (&str, &Heartbeat, bool)| MemberStatus {
@@ -231,7 +234,12 @@ impl ClusterStatus {
             .tasks
             .iter()
             .filter_map(|task| Some(format!(" Task {} is parked: {}.", task.number, task.parked.as_ref()?)));
-        std::iter::once(all).chain(parked).collect()
+        let mut troubles = self.tasks.iter().filter_map(|task| Some((task.number, task.trouble.as_ref()?)));
+        let troubles = troubles.next().map(|(number, trouble)| match troubles.count() {
+            0 => format!(" Task {number} {trouble}."),
+            others => format!(" {} tasks are in trouble. Task {number} {trouble}.", others + 1),
+        });
+        std::iter::once(all).chain(parked).chain(troubles).collect()
     }
 
     pub(super) fn tables(&self) -> [Table; 3] {

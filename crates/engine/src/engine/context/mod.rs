@@ -126,7 +126,9 @@ impl Builder {
         let doubts = resources.doubts.as_ref().map_or_else(|| settings.doubts(), Doubts::of_task);
         doubts.run(|| settings.validate())?;
         let replace_log = hooks.log.take();
-        settings.full_disk_wait = hooks.full_disk_wait.or((!resources.waits(&settings)).then_some(FULL_DISK_WAIT));
+        // The directory of a task is a cache, and another machine may have room for it.
+        let has_limit = resources.storage.is_some() || !resources.waits(&settings);
+        settings.full_disk_wait = hooks.full_disk_wait.or(has_limit.then_some(FULL_DISK_WAIT));
         settings.unsaved_limit = hooks.unsaved_limit.unwrap_or(settings.unsaved_limit);
         let (storage, predecessor) = (resources.storage.as_ref(), resources.predecessor.as_deref());
         let mut parts = described(&mut settings, &doubts, storage, Replace::of(hooks), describe)?;
@@ -190,7 +192,7 @@ impl Builder {
             settings.limits.state,
         );
         parts.operators.iter().for_each(|operator| metrics.stateful(operator.name()));
-        let observer = Observer::new(bus.clone(), metrics.clone(), &parts.sources, &settings)?;
+        let observer = Observer::new(bus.clone(), metrics.clone(), &status, &parts.sources, &settings)?;
         let opened = Opened {
             runtime,
             settings,

@@ -67,12 +67,10 @@ impl Driver {
                     self.reporting.checkpointed(CheckpointInfo { batch, took, bytes: written.bytes });
                     // In the middle of a replay, the state may be that of a program which will be refused.
                     let is_compared = self.outputs.replayed(batch) == batch;
+                    let is_wanted = self.machine.has_news() || self.reporting.status.read().unsaved.is_some();
                     // The last upload would wait for one with a low priority.
                     if !self.clock.is_stopping()
-                        && self
-                            .alone
-                            .as_mut()
-                            .is_none_or(|alone| is_compared && alone.wants_upload(self.machine.has_news()))
+                        && self.alone.as_mut().is_none_or(|alone| is_compared && alone.wants_upload(is_wanted))
                     {
                         self.tell_role(role::Event::Checkpointed);
                     }

@@ -18,6 +18,11 @@ impl Driver {
         let (is_outage, is_limited) = (error.kind() == ErrorKind::Retry, error.is_limited());
         if is_outage {
             self.reporting.away(&error, self.clock.now_ms());
+            // A kill during the wait must not count against the batch.
+            if let Some(member) = &mut self.member {
+                member.probation.end(None);
+                member.probation.interrupted();
+            }
         }
         if error.kind() == ErrorKind::TakenOver || self.resources.control.has_other_owner() {
             tracing::info!(%error, "the task moves to another process");

@@ -329,6 +329,7 @@ impl Driver {
                 None
             }
             Message::Uploaded(outcome) => {
+                self.reporting.uploaded(outcome.as_ref().err(), self.clock.now_ms());
                 let uploaded = outcome.unwrap_or_else(|error| {
                     tracing::warn!(%error, "a checkpoint could not be uploaded; the next one is tried when it is due");
                     None

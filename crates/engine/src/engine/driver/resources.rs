@@ -30,6 +30,8 @@ pub(crate) struct Resources {
     pub(crate) throttle: Arc<Throttle>,
     /// Time that the last upload may take beyond the limit of a graceful stop.
     pub(crate) handover_timeout: Duration,
+    /// Other processes follow the task, or stand by for it.
+    pub(crate) has_copies: bool,
     /// The application that this one continues with other tasks.
     pub(crate) predecessor: Option<Arc<Predecessor>>,
     /// Those of the whole process.
@@ -51,9 +53,9 @@ impl Resources {
         Ok(Resources { pool: Some(Arc::new(pool)), contexts: Some(Arc::default()), turns, ..Resources::default() })
     }
 
-    /// Returns whether the context waits through an outage. A task ends instead, so that any process can try it again.
+    /// Returns whether the context waits through an outage. A task with copies ends instead, so that another machine can try it.
     pub(crate) fn waits(&self, settings: &Settings) -> bool {
-        self.storage.is_none() && settings.recovery_attempts.is_none()
+        !self.has_copies && settings.recovery_attempts.is_none()
     }
 
     /// Returns what a task needs to join its cluster; `None` for a context that runs alone.

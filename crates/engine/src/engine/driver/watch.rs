@@ -33,7 +33,7 @@ impl Driver {
         self.reporting.status.update(|shown| (shown.behind, shown.passed_over) = (behind, files));
         self.free_bytes().into_iter().for_each(|bytes| metrics.disk_free(bytes));
         let outage_ms =
-            self.reporting.status.read().away.as_ref().map_or(0, |(_, since_ms)| now_ms.saturating_sub(*since_ms));
+            self.reporting.status.read().away_since_ms().map_or(0, |since_ms| now_ms.saturating_sub(since_ms));
         metrics.troubles(outage_ms, self.clock.lead_ms());
         metrics.calls(&mut self.contacts.outside.signals.figures());
     }

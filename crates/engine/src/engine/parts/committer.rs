@@ -12,6 +12,7 @@ use millpond_connector::doubt::Doubts;
 use millpond_connector::error::{Error, ErrorKind, Result};
 use millpond_connector::guard::{Place, UserCode};
 use millpond_connector::sink::{Cursor, Records, Sink, SinkStart, SourcePositions};
+use millpond_connector::source::server_waits::ServerWaits;
 use millpond_connector::time::BatchTime;
 
 /// Reports that a batch was committed to all its sinks, or that one of them failed.
@@ -26,7 +27,7 @@ pub(crate) struct Outcome {
 
 /// The sink or source that is at work, and since when. The console shows it when the context waits.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct AtWork(Arc<Mutex<Option<Call>>>);
+pub(crate) struct AtWork(Arc<Mutex<Option<Call>>>, ServerWaits);
 
 /// A call of a connector: its name, and when it began.
 type Call = (Arc<str>, Instant);
@@ -37,9 +38,13 @@ impl AtWork {
         at_work.as_ref().map(|(sink, since)| (sink.clone(), since.elapsed()))
     }
 
+    pub(crate) fn awaits_server(&self) -> bool {
+        self.1.is_any()
+    }
+
     pub(crate) fn during<R>(&self, name: Arc<str>, call: impl FnOnce() -> R) -> R {
         self.set(Some((name, Instant::now())));
-        let result = call();
+        let result = self.1.count(call);
         self.set(None);
         result
     }

@@ -13,6 +13,8 @@ use crate::exec::OVERDUE;
 
 /// Time without a sign of life after which only a restart helps, unless a batch is not overdue by then.
 const HUNG: Duration = Duration::from_secs(60);
+/// Time for which the error of a source is news. Sources repeat a lasting one more often.
+const CURRENT: Duration = Duration::from_secs(45);
 const LOOK: Duration = Duration::from_secs(1);
 /// Time between two warnings about the same wait.
 const WARN_EVERY: Duration = Duration::from_secs(60);
@@ -31,6 +33,39 @@ impl StatusSnapshot {
     pub(crate) fn outage(&self) -> Option<&(String, u64)> {
         let is_silent = || self.signals.watch.look(Instant::now()).is_some_and(|seen| seen.silence > self.overdue);
         self.away.as_ref().filter(|_| self.sink_at_work.now().is_some() || !is_silent())
+    }
+
+    /// Returns what the context waits for, and since when. A call of a sink counts when it has taken longer than `slow_ms`.
+    pub(crate) fn waits(&self, slow_ms: u64, now_ms: u64) -> Vec<(String, u64)> {
+        let postponed = self.postponed.as_ref().map(|(_, why)| why);
+        let stuck = self.outage().or(self.stuck.as_ref()).or(postponed).cloned();
+        let sink = self.sink_at_work.now().filter(|(_, age)| age.as_millis() > slow_ms.into());
+        let call = sink.map(|(sink, age)| (format!("sink `{sink}`"), age)).or_else(|| self.overdue_call(self.overdue));
+        let call = call.map(|(what, age)| (what, now_ms.saturating_sub(age.as_millis() as u64)));
+        let mut waits = Vec::from_iter(stuck.into_iter().chain(call));
+        // An effect or an upload that has failed for days must not hide what holds up all batches.
+        if waits.is_empty() {
+            let services =
+                self.outages.iter().map(|(name, since_ms)| (format!("the service that `{name}` calls"), *since_ms));
+            waits.extend(services.chain(self.unsaved.clone()));
+        }
+        waits
+    }
+
+    /// Returns what is wrong, as the end of a sentence: the oldest wait if it has lasted `least_ms`, or else the error of a source.
+    pub(crate) fn trouble(&self, least_ms: u64, clock_ms: u64) -> Option<String> {
+        let now_ms = clock_ms.saturating_add_signed(self.offset_ms);
+        let waits =
+            self.waits(u64::MAX, now_ms).into_iter().map(|(what, since_ms)| (now_ms.saturating_sub(since_ms), what));
+        let wait = waits.max().filter(|(waited_ms, _)| *waited_ms >= least_ms);
+        let error = self.source_error.as_ref().filter(|(_, at)| at.elapsed() < CURRENT);
+        wait.map(|(waited_ms, what)| format!("has waited {} s for {what}", waited_ms / 1000))
+            .or_else(|| error.map(|(what, _)| format!("has an error in {what}")))
+    }
+
+    /// Returns since when a server or space on a disk has been away.
+    pub(crate) fn away_since_ms(&self) -> Option<u64> {
+        self.away.iter().chain(&self.unsaved).map(|(_, since_ms)| *since_ms).min()
     }
 
     /// Returns what holds up a stop, as the end of a sentence.
@@ -59,7 +94,8 @@ impl StatusSnapshot {
             let silence = now - calls.stalled?;
             (silence > limit).then(|| (format!("the runtime of the calls of `{name}`"), silence))
         });
-        let (what, silence) = batch.or(runtime).or(source.filter(|_| self.away.is_none()))?;
+        let (what, silence) =
+            batch.or(runtime).or(source.filter(|_| self.away.is_none() && !self.source_at_work.awaits_server()))?;
         Some(format!("{what} has given no sign of life for {} s", silence.as_secs()))
     }
 
@@ -68,6 +104,7 @@ impl StatusSnapshot {
         let silence =
             Duration::from_millis(clock_ms.saturating_add_signed(self.offset_ms).saturating_sub(self.active_ms));
         let is_explained = self.stuck.is_some() || self.away.is_some() || self.sink_at_work.now().is_some();
+        let is_explained = is_explained || self.source_at_work.awaits_server();
         self.hang(Instant::now()).is_some() || silence > HUNG && self.state == ContextState::Active && !is_explained
     }
 }
@@ -138,6 +175,23 @@ mod tests {
             assert_eq!(shown.sink_at_work.during("out".into(), || hang_after(220)), None);
         });
         assert_eq!(hang_after(300), None);
+    }
+
+    #[test]
+    fn a_source_that_waits_for_its_server_does_not_hang_and_one_that_is_silent_does() {
+        use millpond_connector::source::server_waits::for_server;
+        let shown = StatusSnapshot { overdue: HUNG, ..StatusSnapshot::default() };
+        let (watch, began) = (&shown.signals.watch, Instant::now());
+        watch.during(BatchTime::from_ms(1000), || {
+            watch.server_waits.count(|| {
+                assert_eq!(shown.hang(began), None);
+                assert_eq!(for_server(|| shown.hang(began + 2 * HUNG)), None);
+                assert!(shown.hang(began + 4 * HUNG).is_some());
+            });
+            assert!(for_server(|| shown.hang(began + 4 * HUNG)).is_some());
+        });
+        let awaits = || shown.source_at_work.awaits_server();
+        assert_eq!(shown.source_at_work.during("in".into(), || [for_server(awaits), awaits()]), [true, false]);
     }
 
     #[test]

@@ -3,8 +3,9 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
+use super::status::Status;
 use crate::listen::{
     AccumulatorInfo, BatchInfo, Bus, CheckpointInfo, Event, InputInfo, OperatorInfo, ReceiverInfo, RecoveryInfo,
 };
@@ -14,7 +15,7 @@ use millpond_connector::doubt::RaisedDoubt;
 use millpond_connector::error::{Error, Result};
 use millpond_connector::log::BatchPlan;
 use millpond_connector::printable;
-use millpond_connector::source::SourceEvent;
+use millpond_connector::source::{SourceEvent, without_record};
 use millpond_connector::time::BatchTime;
 
 use crate::engine::base::settings::Settings;
@@ -46,6 +47,7 @@ impl Observer {
     pub(crate) fn new(
         bus: Arc<Bus>,
         metrics: Arc<Metrics>,
+        status: &Arc<Status>,
         sources: &[Box<dyn AnySource>],
         settings: &Settings,
     ) -> Result<Self> {
@@ -56,6 +58,7 @@ impl Observer {
         let watch = |number: usize, source: &dyn AnySource| SourceWatch {
             metrics: metrics.clone(),
             bus: bus.clone(),
+            status: status.clone(),
             number,
             name: source.name().clone(),
             kind: source.kind(),
@@ -271,6 +274,7 @@ impl Observer {
 pub(crate) struct SourceWatch {
     metrics: Arc<Metrics>,
     bus: Arc<Bus>,
+    status: Arc<Status>,
     number: usize,
     name: Arc<str>,
     kind: &'static str,
@@ -299,6 +303,8 @@ impl SourceWatch {
             SourceEvent::Error(error) => {
                 tracing::warn!(source = %self.name, error = %printable::line(&error), "a source reports an error");
                 self.metrics.source_error(&self.name);
+                let what = format!("source `{}`: {}", self.name, without_record(&error.to_string()));
+                self.status.update(|shown| shown.source_error = Some((what, Instant::now())));
                 self.bus.send(Event::ReceiverError(self.info(Some(error.to_string()))));
             }
             SourceEvent::Fatal(error) => {

@@ -129,6 +129,14 @@ impl Reporting {
         });
     }
 
+    /// Reports how the upload of a checkpoint has ended.
+    pub(crate) fn uploaded(&self, failure: Option<&Error>, now_ms: u64) {
+        self.status.update(|shown| {
+            let since_ms = shown.unsaved.as_ref().map_or(now_ms, |(_, since_ms)| *since_ms);
+            shown.unsaved = failure.map(|error| (format!("the upload of a checkpoint: {error}"), since_ms));
+        });
+    }
+
     /// Reports that a function or a decoder has said "later".
     pub(crate) fn postponed(&mut self, batch: BatchTime, error: Error, now_ms: u64) {
         tracing::warn!(error = %millpond_connector::printable::lines(&error), "a batch waits, and is computed again after a pause");

@@ -77,6 +77,10 @@ pub(crate) struct StatusSnapshot {
     pub(crate) stuck: Option<(String, u64)>,
     /// The server or the space on a disk that is away, and since when.
     pub(crate) away: Option<(String, u64)>,
+    /// Why checkpoints do not reach their store, and since when.
+    pub(crate) unsaved: Option<(String, u64)>,
+    /// The newest error that a source has reported, with its name.
+    pub(crate) source_error: Option<(String, Instant)>,
     /// The batch that has to be computed later, what has said so, and since when.
     pub(crate) postponed: Option<(BatchTime, (String, u64))>,
     /// The operators whose calls fail, and since when.
@@ -158,6 +162,8 @@ impl Default for StatusSnapshot {
             sink_at_work: AtWork::default(),
             source_at_work: AtWork::default(),
             away: None,
+            unsaved: None,
+            source_error: None,
             signals: Arc::default(),
             overdue: Duration::MAX,
             offset_ms: 0,

@@ -20,7 +20,7 @@ use millpond_connector::bytes::{Reader, Writer};
 use millpond_connector::error::{Error, ErrorKind, Result};
 use millpond_connector::files::{FileStore, FileVersion, Finished};
 use millpond_connector::time::BatchTime;
-use millpond_state::{LocalSnapshotStore, Manifest, SnapshotFile, SnapshotStore};
+use millpond_state::{LocalSnapshotStore, Manifest, Snapshot, SnapshotFile, SnapshotStore, StateReader};
 use millpond_wal::durable::{create_private, delete, failed};
 
 use super::names::{of_checkpoint, prefix};
@@ -175,6 +175,17 @@ impl Checkpoints {
             ErrorKind::Restore,
             format!("{} is missing or cut off. Was it deleted?", self.store.root().join(object).display()),
         ))
+    }
+
+    /// Fetches a checkpoint into `scratch`, and opens it for reading.
+    pub(crate) fn reader(&self, stored: &Stored, scratch: &Path) -> Result<StateReader> {
+        make_empty(scratch)?;
+        let fetched = Arc::new(LocalSnapshotStore::open(&scratch.join("checkpoints"))?);
+        self.fetch(stored, &fetched, &scratch.join("files"), Need::Now)?;
+        fetched.publish(stored.manifest.batch, &stored.manifest.encode()?)?;
+        let incomplete = || Error::new(ErrorKind::Restore, format!("checkpoint {} is incomplete", stored.name));
+        let snapshot = Snapshot::newest(fetched)?.snapshot.ok_or_else(incomplete)?;
+        Ok(StateReader::open(&snapshot, &scratch.join("state"))?)
     }
 
     /// Adds the files of a checkpoint to a local store, except those that it has. `scratch` is a directory on the same file

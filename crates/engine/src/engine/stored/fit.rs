@@ -1,7 +1,7 @@
 //! Does a program fit stored state? The description of a checkpoint tells most of that, so a process can find out before it takes
 //! anything over.
 
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
@@ -13,7 +13,7 @@ use millpond_connector::time::BatchTime;
 use millpond_state::{OperatorRecord, StateBackend, StateStore, StoreOptions};
 use millpond_wal::durable::delete;
 
-use super::checkpoints::make_empty;
+use super::checkpoints::{Checkpoints, Stored, make_empty};
 use super::directory::{TRIAL, check_backend, partitions_of};
 use super::journal::apply_program;
 use crate::engine::base::additions;
@@ -21,7 +21,7 @@ use crate::engine::base::manifest::Manifest;
 use crate::engine::base::plans::LogState;
 use crate::engine::base::settings::Settings;
 use crate::stream::of_view;
-use crate::stream::{AnyOperator, Fingerprint, GROUPS, GraphParts, INHERITED, is_dispensable};
+use crate::stream::{AnyOperator, Fingerprint, GROUPS, GraphParts, INHERITED, Inbox, PROGRESS, is_dispensable};
 
 /// Renames stored operators, and opens those of the program.
 pub(crate) fn open_operators(
@@ -108,9 +108,7 @@ pub(crate) fn check_types(
     settings: &Settings,
     directory: &Path,
 ) -> Result<Vec<OperatorRecord>> {
-    static TRIALS: AtomicU64 = AtomicU64::new(0);
-    let scratch =
-        directory.join(TRIAL).join(format!("{}-{}", std::process::id(), TRIALS.fetch_add(1, Ordering::Relaxed)));
+    let scratch = scratch_in(directory);
     make_empty(&scratch)?;
     let store =
         StateStore::open(&scratch, None, StoreOptions { backend: StateBackend::Memory, ..StoreOptions::default() })?;
@@ -122,4 +120,30 @@ pub(crate) fn check_types(
     delete(&scratch)?;
     // Other errors are about the missing rows.
     left.or_else(|error| if error.kind() == ErrorKind::Configuration { Err(error) } else { Ok(Vec::new()) })
+}
+
+/// Returns whether a checkpoint has records of the program in the inbox of a shuffle, which it calls `shuffle`. Only its rows can tell
+/// these from watermarks, so it is fetched if it may have both.
+pub(crate) fn holds_records(
+    (files, checkpoint): (&Checkpoints, &Stored),
+    (shuffle, inbox): (&str, &Inbox),
+    directory: &Path,
+) -> Result<bool> {
+    let (name, scratch) = (format!("{shuffle}{INHERITED}"), scratch_in(directory));
+    let keys =
+        |name: &str| checkpoint.manifest.operators.iter().find(|stored| stored.name == name).map(|stored| stored.keys);
+    // One row is the ledger.
+    let has_rows = keys(&name) > Some(1);
+    if !has_rows || keys(&format!("{shuffle}{PROGRESS}")).is_none() {
+        return Ok(has_rows);
+    }
+    let held = files.reader(checkpoint, &scratch).and_then(|reader| Inbox::stored(&reader, &name));
+    delete(&scratch)?;
+    held?.iter().try_fold(false, |holds, record| Ok(holds || inbox.is_of_program(record)?))
+}
+
+/// Returns a path that no other trial has.
+fn scratch_in(directory: &Path) -> PathBuf {
+    static TRIALS: AtomicU64 = AtomicU64::new(0);
+    directory.join(TRIAL).join(format!("{}-{}", std::process::id(), TRIALS.fetch_add(1, Ordering::Relaxed)))
 }

@@ -300,6 +300,7 @@ pub(super) fn apply_program(
         sources: &sources,
         sinks: &sinks,
         removed: &settings.removed,
+        retired: &parts.retired,
         renamed: &settings.renamed,
         fingerprint: &parts.fingerprint,
     };

@@ -60,6 +60,9 @@ pub(crate) struct Heartbeat {
     pub(crate) progress: BTreeMap<u32, TaskProgress>,
     /// The tasks that it has tried to continue in vain, and why.
     pub(crate) obstacles: BTreeMap<u32, String>,
+    /// What is wrong with the tasks that it runs.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pub(crate) troubles: BTreeMap<u32, String>,
 }
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]

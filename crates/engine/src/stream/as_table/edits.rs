@@ -79,5 +79,6 @@ pub(super) fn to_tasks<'g, K: Key, R: Value>(
             let stamp = record.key.get(1..).filter(|note| !note.is_empty()).map(codec::decode).transpose()?;
             wire.value(&record.value).map(|edit| (stamp.unwrap_or_default(), edit))
         })
+        .screened(name)
         .in_scope(Scope::WholeKeys)
 }

@@ -125,11 +125,12 @@ impl Shuffles {
             limit_bytes += records.iter().map(|record| (record.key.len() + record.value.len()) as u64).sum::<u64>();
             arrivals.push(inbox.receive(records)?);
         }
+        let holds = Vec::from_iter((0..ends.len()).map(|shuffle| wiring.holds(shuffle, &doubts)));
         let mut groups = BTreeMap::<_, Vec<_>>::new();
         for (shuffle, arrival) in arrivals.iter_mut().enumerate() {
             let group = links.group(shuffle);
             let awaited = if group.is_some() && has_labels() { links.writers(shuffle, self.tasks) } else { 0 };
-            let aligns_to_ms = wiring.holds(shuffle, &doubts).then_some(interval_ms);
+            let aligns_to_ms = holds[shuffle].then_some(interval_ms);
             // Like the writers, aligned readers leave out the part of an interval by which their batch times can differ.
             let now_ms = batch_ms - aligns_to_ms.map_or(0, |interval_ms| batch_ms % interval_ms);
             // A round keeps its time, whenever it is delivered.
@@ -156,9 +157,9 @@ impl Shuffles {
             let by_time = arrival.deliver(&complete[&links.group(shuffle)], batch_ms)?;
             if links.is_simultaneous(shuffle) && by_time.values().any(|records| !records.is_empty()) {
                 let Ends { id, inbox, .. } = &ends[shuffle];
-                let (doubts, holds) = (doubts.at(&*inbox.shuffle), wiring.holds(shuffle, &doubts));
+                let doubts = doubts.at(&*inbox.shuffle);
                 let detail = "other tasks may put their records of the same batch into another window";
-                doubts.note(Doubt::UNEVEN_ARRIVAL, u64::from(!holds), detail);
+                doubts.note(Doubt::UNEVEN_ARRIVAL, u64::from(!holds[shuffle]), detail);
                 let detail =
                     "records arrive late in this task, and other tasks may have put theirs into an earlier window";
                 doubts.note(Doubt::LAGGING_SHUFFLE, lagging.contains(id).into(), detail);

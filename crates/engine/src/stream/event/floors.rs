@@ -7,6 +7,7 @@ use millpond_connector::error::{Error, Result};
 use millpond_state::StateStore;
 
 use super::keyed::Noted;
+use super::mark::Mark;
 use crate::stream::state::{AnyOperator, Heritage, Share, Stateful};
 
 type Floor = (Share, u64);
@@ -15,13 +16,37 @@ type Floor = (Share, u64);
 pub(super) struct Floors {
     table: Arc<Stateful<Vec<Floor>>>,
     noted: Arc<Stateful<Noted>>,
+    /// The names of the operator's sources of event time.
+    sources: Vec<Arc<str>>,
+}
+
+/// The watermarks of a partition before and after a batch, and the floors above the first, highest first.
+pub(super) struct Span {
+    pub(super) before_ms: u64,
+    pub(super) after_ms: u64,
+    /// `after_ms` is the time of a table instead.
+    pub(super) is_by_table: bool,
+    pub(super) floors: Vec<Floor>,
+}
+
+impl Span {
+    /// Returns the two times for a key. Its windows are as far as its old task had come.
+    #[inline]
+    pub(super) fn of_key(&self, key: &[u8]) -> (u64, u64) {
+        match self.floors.iter().find(|(share, _)| share.has(key)) {
+            None => (self.before_ms, self.after_ms),
+            Some(&(_, floor_ms)) if self.is_by_table => (floor_ms, self.after_ms),
+            Some(&(_, floor_ms)) => (floor_ms, self.after_ms.max(floor_ms)),
+        }
+    }
 }
 
 impl Floors {
-    pub(super) fn new(name: &str, noted: &Arc<Stateful<Noted>>) -> Arc<Self> {
+    pub(super) fn new(name: &str, noted: &Arc<Stateful<Noted>>, sources: Vec<Arc<str>>) -> Arc<Self> {
         Arc::new(Floors {
             table: Stateful::new::<(u8, u32)>(format!("{name}/floors").into(), "watermark"),
             noted: noted.clone(),
+            sources,
         })
     }
 
@@ -54,15 +79,20 @@ impl AnyOperator for Floors {
     }
 
     fn divide(&self, heritage: &Heritage<'_>) -> Result<()> {
+        // Several tasks keep no marks. A single one continues from the watermark, so that silence can advance it.
+        let continued = |noted: &mut Noted| {
+            let mark = |source: &Arc<str>| (source.to_string(), Mark::at(noted.watermark_ms));
+            noted.marks = self.sources.iter().map(mark).collect();
+        };
         if !heritage.merges() {
-            return Ok(());
+            return if heritage.was_divided { self.noted.change_inherited(heritage, &continued) } else { Ok(()) };
         }
         let mut new = Vec::new();
         self.noted.rebuild(heritage, &mut |_, parents| {
             new.push(Vec::from_iter(
                 parents.iter().filter_map(|(parent, rows)| Some((parent.share, rows.first()?.1.watermark_ms?))),
             ));
-            Ok(Vec::from_iter(parents.into_iter().flat_map(|(_, rows)| rows).reduce(|(key, mut all), (_, one)| {
+            let mut merged = parents.into_iter().flat_map(|(_, rows)| rows).reduce(|(key, mut all), (_, one)| {
                 all.watermark_ms = all.watermark_ms.min(one.watermark_ms);
                 for (bucket, first_ms) in one.waiting {
                     all.waiting
@@ -71,7 +101,9 @@ impl AnyOperator for Floors {
                         .or_insert(first_ms);
                 }
                 (key, all)
-            })))
+            });
+            merged.iter_mut().for_each(|(_, noted)| continued(noted));
+            Ok(Vec::from_iter(merged))
         })?;
         let mut new = new.into_iter();
         self.table.rebuild(heritage, &mut |keys, parents| {

@@ -200,7 +200,7 @@ impl Inputs {
             // A source without partitions is known by the name of its times.
             let name = slowest.filter(|partition| !partition.is_empty()).map_or_else(|| source.name.clone(), Arc::from);
             // A source that has waited for a table from the start has not been silent.
-            let is_idle = slowest.is_none() && (*mark != Mark::default() || Rules::of_batch() < Rules::Third);
+            let is_idle = slowest.is_none() && (mark.knows_partitions() || Rules::of_batch() < Rules::Third);
             sources.push(Standing { name, watermark_ms, reached_ms, surveyed_ms, is_idle });
         }
         let (is_idle, batch_ms) = (sources.iter().all(|source| source.is_idle), self.env.batch.as_ms());

@@ -8,7 +8,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, OnceLock};
 
 use super::agenda::Agenda;
-use super::floors::Floors;
+use super::floors::{Floors, Span};
 use super::rules::{Call, CallOf, Holds, Made, Rules};
 use crate::exec::blame::for_key;
 use millpond_connector::codec;
@@ -32,8 +32,7 @@ use super::watermarks::InSilence;
 use crate::exec::{Effect, EventTime, Task, Trial};
 use crate::rdd::{Bucket, Compute, Feed, Key, Keyed, Out, Value};
 use crate::stream::state::{
-    ComputeOnce, Entered, Entries, KeyedBatch, PageTable, PartitionKeys, Row, Share, Times, for_each_due,
-    for_each_looked_up,
+    ComputeOnce, Entered, Entries, KeyedBatch, PageTable, PartitionKeys, Row, Times, for_each_due, for_each_looked_up,
 };
 
 /// The state of a key.
@@ -48,7 +47,7 @@ pub(super) struct OfKey<S> {
 pub(super) struct Noted {
     pub(super) watermark_ms: Option<u64>,
     /// The watermarks of the sources, by name.
-    marks: Vec<(String, Mark)>,
+    pub(super) marks: Vec<(String, Mark)>,
     /// The buckets of keys that are due later, each with the first of their times.
     pub(super) waiting: BTreeMap<u64, u64>,
 }
@@ -163,15 +162,15 @@ impl<K: Key, V: Send + 'static, R: Rules<V>> EventRdd<K, V, R> {
         &self,
         state: &mut PartitionGuard<OfKey<R::State>>,
         buckets: Vec<Bucket<Keyed<K, (u64, V)>>>,
-        (passed_ms, floors): (u64, &[(Share, u64)]),
+        (passed_ms, span): (u64, &Span),
         call: &mut CallOf<R, V>,
         agenda: &mut Agenda<'_>,
         output: &mut Output<'_, '_, K, R::Output>,
     ) -> Result<Vec<Late<(K, V)>>> {
-        let (mut late, watermark_ms, watch) = (Vec::new(), call.before_ms, output.task.watch());
+        let (mut late, watch) = (Vec::new(), output.task.watch());
         for_each_looked_up(state, buckets, |state, Keyed { key, value: (time_ms, value), .. }, slot| {
-            let watermark_ms =
-                floors.iter().find(|(share, _)| share.has(state.key(slot))).map_or(watermark_ms, |floor| floor.1);
+            (call.before_ms, call.after_ms) = span.of_key(state.key(slot));
+            let watermark_ms = call.before_ms;
             if R::can_be_late(&value)
                 && self.rules.is_late(state.get(slot).map(|of_key| &of_key.state), time_ms, watermark_ms)
             {
@@ -258,6 +257,7 @@ impl<K: Key, V: Send + 'static, R: Rules<V>> EventRdd<K, V, R> {
     fn complete(
         &self,
         state: &mut PartitionGuard<OfKey<R::State>>,
+        span: &Span,
         call: &mut CallOf<R, V>,
         agenda: &mut Agenda<'_>,
         output: &mut Output<'_, '_, K, R::Output>,
@@ -271,6 +271,7 @@ impl<K: Key, V: Send + 'static, R: Rules<V>> EventRdd<K, V, R> {
                 };
                 known.entered.take_until(until_ms);
                 call.select(key);
+                (call.before_ms, call.after_ms) = span.of_key(key);
                 self.rules.complete(&mut known.state, key, until_ms, call)?;
                 if !R::SCREENS && call.due.screens() {
                     call.out.retain(|(time_ms, result)| {
@@ -340,7 +341,8 @@ impl<K: Key, V: Send + 'static, R: Rules<V>> Compute<(u64, (K, R::Output))> for 
         self.take_due(&mut state, &mut ends, &mut agenda)?;
         let passed_ms = noted.watermark_ms.min(self.table_ms).unwrap_or(0);
         let floors = self.floors.above(partition, before_ms)?;
-        let late = self.add(&mut state, buckets, (passed_ms, &floors), &mut call, &mut agenda, &mut output)?;
+        let span = Span { before_ms, after_ms: agenda.watermark_ms, is_by_table: self.table_ms.is_some(), floors };
+        let late = self.add(&mut state, buckets, (passed_ms, &span), &mut call, &mut agenda, &mut output)?;
         let is_by_pacing = |late: &&Late<_>| unpaced_ms.is_some_and(|ms| !self.rules.is_late(None, late.time_ms, ms));
         let late_by_pacing = late.iter().filter(is_by_pacing).count() as u64;
         self.report_dropped(&late, late_by_pacing)?;
@@ -360,7 +362,7 @@ impl<K: Key, V: Send + 'static, R: Rules<V>> Compute<(u64, (K, R::Output))> for 
             keep(partition, late);
         }
         if self.batch.env.executor.reports.trial() != Some(Trial::WithoutWatermark) {
-            self.complete(&mut state, &mut call, &mut agenda, &mut output)?;
+            self.complete(&mut state, &span, &mut call, &mut agenda, &mut output)?;
         }
         ends.enter(0, agenda.later)?;
         output.pass_on()?;

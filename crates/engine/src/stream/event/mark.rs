@@ -34,6 +34,15 @@ impl PartitionMark {
 }
 
 impl Mark {
+    /// Returns one that knows no partition yet.
+    pub(super) fn at(watermark_ms: Option<u64>) -> Self {
+        Mark { watermark_ms, partitions: Vec::new() }
+    }
+
+    pub(super) fn knows_partitions(&self) -> bool {
+        !self.partitions.is_empty()
+    }
+
     /// Returns the name of the partition that the watermark waits for. `None`: all have been silent for long.
     pub(super) fn slowest(&self, settings: Watermarks) -> Option<&str> {
         let active = self.partitions.iter().filter(|partition| !partition.is_idle(settings));

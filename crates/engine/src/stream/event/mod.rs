@@ -35,7 +35,7 @@ mod open_windows;
 mod order;
 mod outside;
 mod panes;
-mod progress;
+pub(super) mod progress;
 mod reading;
 mod revised;
 mod rules;

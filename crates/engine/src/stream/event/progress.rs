@@ -16,6 +16,8 @@ use super::safeguards::{Proposal, Safeguards, confirm};
 use crate::stream::Graph;
 use crate::stream::state::Stateful;
 
+/// Follows the name of an operator or a shuffle in that of its [`Progress`].
+pub(crate) const PROGRESS: &str = "/progress";
 /// Maximum number of silent batches that event time catches up on. Batches that share a commit report together.
 const PACE_LIMIT_BATCHES: u64 = 16;
 
@@ -62,7 +64,7 @@ pub(super) struct Progress {
 impl Progress {
     /// Adds the state of the part `name` to a graph.
     pub(super) fn register(graph: &Graph<'_>, name: &str) -> Arc<Stateful<Progress>> {
-        let state = Stateful::new::<(u8, u32)>(format!("{name}/progress").into(), "watermark");
+        let state = Stateful::new::<(u8, u32)>(format!("{name}{PROGRESS}").into(), "watermark");
         // Other tasks have other partitions and writers. The watermark stays until all of them have reported.
         state.divide.get_or_init(|| {
             Box::new(|table: &Stateful<Progress>, heritage| {

@@ -72,7 +72,8 @@ impl<'g, K: Key, V: Send + 'static> EventStream<'g, (K, V)> {
         let graph = records.graph.clone();
 
         let (ends, noted) = add_tables(&graph, name);
-        let floors = Floors::new(name, &noted);
+        let names = origins.iter().filter(|origin| origin.is_source()).map(|origin| origin.source.name.clone());
+        let floors = Floors::new(name, &noted, names.collect());
         graph.add_operator(floors.clone());
         let (lates, rules) = (Lates::of::<(K, L)>(name), Arc::new(rules));
         let (of_records, settings) = (lates.clone(), rules.settings());

@@ -52,6 +52,8 @@ pub(crate) struct Heritage<'a> {
     pub(crate) share: Share,
     /// The batch after which the new task begins, and the time from which it counts slides.
     pub(crate) clock_ms: (u64, u64),
+    /// The old application had several tasks.
+    pub(crate) was_divided: bool,
     /// The shards and the parents of each partition.
     pub(crate) partitions: Vec<(Range<u16>, Vec<Parent<'a>>)>,
 }

@@ -65,7 +65,7 @@ impl Recognition<'_> {
             let since_ms = entry.absence.map_or(this.around.writing.now_ms, |absence| absence.since_ms);
             let has_moved = file.version() == entry.file.version() || this.around.moved_ms.contains(&since_ms);
             if is_gone && !has_moved {
-                report.notice(&file.path, "has the content of a deleted file of this name, and is read as a new file");
+                report.guess(&file.path, "has the content of a deleted file of this name, and is read as a new file");
                 return Ok(false);
             }
             match file.size == entry.file.size {
@@ -151,7 +151,7 @@ impl Recognition<'_> {
             let former = this.around.probe.place.full(&this.entries[number].file.path);
             let outcome = if has_moved { "That part is not read again" } else { "It is read as a new file" };
             let what = format!("begins with the content of {}, which has gone. {outcome}", former.display());
-            this.around.report.notice(&candidate.file.path, &what);
+            this.around.report.guess(&candidate.file.path, &what);
             if has_moved {
                 this.adopt(number, candidate, opening.is_compressed);
             }

@@ -118,7 +118,11 @@ fn while_the_store_is_away_batches_are_empty_and_the_error_is_reported() {
     assert_eq!(batch(&mut source, 3000), ["one"]);
     assert_eq!(errors.try_recv().unwrap(), "cannot read s3://shop/b: the store is away");
     assert!(source.has_pending());
-    assert_eq!(batch(&mut source, 4000), ["two"]);
+    // The next read waits for a listing, because it would hold up its plan.
+    store.lists.lock().unwrap().push_back(Some(Fault::Unavailable));
+    assert_eq!((batch(&mut source, 4000).len(), source.has_pending()), (0, true));
+    assert_eq!(errors.try_recv().unwrap(), "cannot list s3://shop: the store is away");
+    assert_eq!(batch(&mut source, 5000), ["two"]);
     assert_eq!(errors.try_recv().ok(), None);
 }
 
@@ -139,4 +143,28 @@ fn a_slow_listing_does_not_hold_up_the_engine() {
     });
     assert_eq!(read.unwrap(), ["one"]);
     assert_eq!(errors.try_recv().ok(), None);
+}
+
+#[test]
+fn a_listing_that_hangs_is_reported_again_and_again() {
+    /// The test sets it, but the source takes it for a real one.
+    struct Stepping(AtomicU64);
+    impl Clock for Stepping {
+        fn now_ms(&self) -> u64 {
+            self.0.load(Ordering::Relaxed)
+        }
+        fn until(&self, _: u64) -> Option<Duration> {
+            Some(Duration::ZERO)
+        }
+    }
+    let (store, clock, (_answer, answers)) = (Remote::default(), Arc::new(Stepping(0.into())), channel());
+    store.lists.lock().unwrap().push_back(Some(Fault::Slow(answers)));
+    let (mut source, errors) = watched(FileSource::store(store), clock.clone());
+    for second in [1, 40, 41, 80, 81] {
+        clock.0.store(second * 1000, Ordering::Relaxed);
+        assert_eq!(batch(&mut source, second * 1000), [""; 0]);
+    }
+    let expected = [40, 80]
+        .map(|age| format!("the listing of s3://shop has not ended after {age} s. Check its server or its mount"));
+    assert_eq!(Vec::from_iter(errors.try_iter()), expected);
 }

@@ -35,6 +35,8 @@ pub(super) struct Stage<'g> {
     pub(super) name: String,
     /// Each input, with the name under which a cluster must still gather it.
     pub(super) inputs: Vec<(Edge<'g>, Split, Option<String>)>,
+    /// No input takes a row back.
+    only_appends: bool,
     /// Each key has all its rows in one window, so nothing is kept beyond that.
     pub(super) is_windowed: bool,
     /// Those of the result.
@@ -46,7 +48,7 @@ impl<'g> Stage<'g> {
         let inputs = self
             .inputs
             .drain(..)
-            .map(|(edge, split, gather)| gather.iter().fold(edge.keyed(split), |rows, name| rows.gather(name)));
+            .map(|(edge, split, gather)| gather.iter().fold(edge.keyed(split), |rows, name| rows.gather_changes(name, self.only_appends)));
         let rows = inputs.reduce(DStream::union).expect("a step has an input");
         rows.graph().accumulates(&self.name);
         rows
@@ -80,7 +82,8 @@ impl<'g> Lowering<'_, 'g> {
             definition: [definition].into(),
             bounds: inputs.iter().filter(|_| is_windowed).flat_map(|input| input.0.facts.bounds.clone()).collect(),
         };
-        let (is_join, mut stage) = (inputs.len() > 1, Stage { name, inputs: Vec::new(), is_windowed, facts });
+        let (is_join, only_appends) = (inputs.len() > 1, inputs.iter().all(|input| input.0.facts.only_appends));
+        let mut stage = Stage { name, inputs: Vec::new(), only_appends, is_windowed, facts };
         for (side, (flow, key, row)) in (0..).zip(inputs) {
             let split = Split { key: flow.positions(key), row: flow.positions(row), side: is_join.then_some(side) };
             // A type that cannot be stored is refused now.

@@ -32,7 +32,7 @@ doubts! {
         "An MQTT source drops messages that its session has of other topics.",
         both: "Add their topics to the source.";
     UNKNOWN_POSITION "unknown_position": Shown,
-        "An HTTP or Kinesis source cannot tell where to continue, so records may be missing or come twice.",
+        "An HTTP, Kinesis or Kafka source cannot tell where to continue, so records may be missing or come twice.",
         both: "Compare with the sender's data. Give each HTTP event a short id.";
 
     LOST_CHANGES "lost_changes": Stops,

@@ -109,6 +109,7 @@ impl Application for Watched {
             *ms = ms.saturating_add_signed(shown.offset_ms);
         }
         let Progress { snapshot, committed, planned, .. } = shown.progress;
+        let waits = shown.waits(self.batch_interval_ms.max(SLOW_SINK_MS), now_ms);
         Status {
             application: self.application.clone(),
             phase: phase(&shown),
@@ -131,7 +132,11 @@ impl Application for Watched {
             state: state(&shown),
             event_times: event_times(&newest),
             memory: Memory { used_bytes: shown.progress.state_bytes, limit_bytes: self.memory_limit_bytes },
-            waits: waits(&shown, self.batch_interval_ms.max(SLOW_SINK_MS), now_ms),
+            waits: Vec::from_iter(waits.into_iter().map(|(what, since_ms)| Wait {
+                stage: String::new(),
+                what,
+                since_ms,
+            })),
             problems,
             starts: starts(&shown),
             failure: shown.error().map(|error| without_record(&error.to_string())),
@@ -237,27 +242,6 @@ fn event_times(batches: &[BatchInfo]) -> Vec<EventTime> {
     }
     event_times.sort_by(|one, other| one.operator.cmp(&other.operator));
     event_times
-}
-
-fn waits(shown: &StatusSnapshot, slow_ms: u64, now_ms: u64) -> Vec<Wait> {
-    let postponed = shown.postponed.as_ref().map(|(_, why)| why);
-    let stuck = shown.outage().or(shown.stuck.as_ref()).or(postponed).map(|(what, since_ms)| Wait {
-        stage: String::new(),
-        what: what.clone(),
-        since_ms: *since_ms,
-    });
-    let sink = shown.sink_at_work.now().map(|(sink, since)| (sink, since.as_millis() as u64));
-    let sink = sink.filter(|(_, age_ms)| *age_ms > slow_ms).map(|(sink, age_ms)| (format!("sink `{sink}`"), age_ms));
-    let call = sink.or_else(|| shown.overdue_call(shown.overdue).map(|(what, age)| (what, age.as_millis() as u64)));
-    let call = call.map(|(what, age_ms)| Wait { stage: String::new(), what, since_ms: now_ms.saturating_sub(age_ms) });
-    // An effect that has failed for days must not hide what holds up all batches.
-    let is_held_up = stuck.is_some() || call.is_some();
-    let outages = shown.outages.iter().map(|(operator, since_ms)| Wait {
-        stage: String::new(),
-        what: format!("the service that `{operator}` calls"),
-        since_ms: *since_ms,
-    });
-    stuck.into_iter().chain(call).chain(outages.filter(|_| !is_held_up)).collect()
 }
 
 /// Returns the newest starts and recoveries, those of earlier processes included.

@@ -12,7 +12,7 @@ impl Inputs {
     pub(super) fn extent(&mut self, time: BatchTime, until: BatchTime, limits: &PlanLimits<'_>) -> Result<Extent> {
         if until <= time {
             let too_early =
-                self.sources.iter().map(|source| limits.elapsed_ms == Some(0) && !source.is_behind()).collect();
+                self.sources.iter().map(|source| limits.elapsed_ms == Some(0) && !source.can_hurry()).collect();
             return Ok(Extent { first: time, last: time, too_early });
         }
         let mut due = Vec::with_capacity(self.sources.len());

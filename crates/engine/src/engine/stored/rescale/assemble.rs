@@ -2,26 +2,28 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
-use std::sync::Arc;
+use std::sync::PoisonError;
 
-use millpond_state::{LocalSnapshotStore, Snapshot, SnapshotStore, StateReader, StateStore};
+use millpond_state::{StateReader, StateStore};
 use millpond_wal::durable::delete;
 
 use super::shares::{self, Heirs, Shards, base_of, heirs_of, shards_of, tasks_with};
-use super::{OldTask, Predecessor};
+use super::{OldTask, Predecessor, Program};
 use crate::engine::base::input_rules;
 use crate::engine::base::manifest::Manifest;
 use crate::engine::base::routes::{self, Routes};
 use crate::engine::base::settings::{SHARDS, Settings};
-use crate::engine::stored::checkpoints::{Checkpoints, Need, make_empty};
+use crate::engine::stored::checkpoints::Checkpoints;
+use crate::engine::stored::fit;
 use crate::stream::{
     ENTRIES, GraphParts, Heritage, INHERITED, Inbox, PAGES, Parent, Route, Share, is_by_partition, unlabelled,
 };
 use millpond_connector::cluster::{Shuffled, Task, TaskStorage};
 use millpond_connector::codec;
 use millpond_connector::doubt::Doubt;
-use millpond_connector::error::{Error, ErrorKind, Result};
+use millpond_connector::error::{Error, Result};
 use millpond_connector::guard::{self, Place};
+use millpond_connector::remedy::Term;
 use millpond_connector::source::BlockId;
 use millpond_connector::time::BatchTime;
 
@@ -33,7 +35,7 @@ impl Predecessor {
     /// partitions. `scratch` is deleted afterwards.
     ///
     /// # Errors
-    /// [`ErrorKind::Configuration`] if the old application has not stopped, or if this program cannot continue it.
+    /// Fails if the old application has not stopped, or if this program cannot continue it.
     pub(crate) fn assemble(
         &self,
         storage: &TaskStorage,
@@ -42,25 +44,32 @@ impl Predecessor {
         scratch: &Path,
         open: impl FnOnce(usize) -> Result<StateStore>,
     ) -> Result<(StateStore, Manifest)> {
-        let task = &storage.task;
-        let assembled = self.sealed(storage, settings, parts).and_then(|old| {
-            let store = open(old[0].checkpoint.manifest.partitions as usize)?;
-            let heirs = parts.operators.iter().map(|operator| heirs_of(operator.name(), parts)).chain([Heirs::ByShard]);
-            let parents =
-                BTreeSet::from_iter(heirs.flat_map(|heirs| heirs.parents(task, self.storage.count, &(0..SHARDS))));
-            let assembly = Assembly {
-                predecessor: self,
-                old: &old,
-                parts,
-                store: &store,
-                task,
-                own: shards_of(task.number, task.count),
-                parents,
-            };
-            let manifest = assembly.manifest()?;
-            assembly.fill(scratch, &manifest)?;
-            Ok((store, manifest))
-        });
+        let (task, before) = (&storage.task, self.storage.count);
+        let divided = self.divided.as_ref().map(|divided| divided.lock().unwrap_or_else(PoisonError::into_inner));
+        let unfit = |error| {
+            Error::configuration(format!("a single task continues several only with their program, but {error}"))
+        };
+        let assembled =
+            divided.as_deref().map_or(Ok(parts), |divided| divided.as_ref().map_err(unfit)).and_then(|divided| {
+                let program = Program { parts, divided };
+                let old = self.sealed(storage, settings, program)?;
+                let store = open(old[0].checkpoint.manifest.partitions as usize)?;
+                let heirs =
+                    parts.operators.iter().map(|operator| heirs_of(operator.name(), program)).chain([Heirs::ByShard]);
+                let parents = BTreeSet::from_iter(heirs.flat_map(|heirs| heirs.parents(task, before, &(0..SHARDS))));
+                let assembly = Assembly {
+                    predecessor: self,
+                    old: &old,
+                    program,
+                    store: &store,
+                    task,
+                    own: shards_of(task.number, task.count),
+                    parents,
+                };
+                let manifest = assembly.manifest()?;
+                assembly.fill(scratch, &manifest)?;
+                Ok((store, manifest))
+            });
         delete(scratch)?;
         assembled.map_err(|error| error.context(format!("rescale_from(\"{}\", ..)", self.application)))
     }
@@ -69,7 +78,7 @@ impl Predecessor {
 struct Assembly<'a> {
     predecessor: &'a Predecessor,
     old: &'a [OldTask],
-    parts: &'a GraphParts,
+    program: Program<'a>,
     store: &'a StateStore,
     task: &'a Task,
     /// The shards of the new task.
@@ -88,8 +97,9 @@ impl Assembly<'_> {
                 None => delete(&scratch)?,
             }
         }
-        for operator in &self.parts.operators {
-            let heirs = heirs_of(operator.name(), self.parts);
+        let Program { parts, divided } = self.program;
+        for operator in &parts.operators {
+            let heirs = heirs_of(operator.name(), self.program);
             let parent = |(place, number): (usize, u32)| {
                 let old = &self.old[number as usize].manifest;
                 Parent {
@@ -105,14 +115,23 @@ impl Assembly<'_> {
             let heritage = Heritage {
                 store: self.store,
                 share: heirs.share(self.task.number, self.task.count),
-                clock_ms: clock_ms(manifest, self.parts.is_divided),
+                clock_ms: clock_ms(manifest, parts.is_divided),
+                was_divided: before > 1,
                 partitions,
             };
             guard::call(Place::OpenState, || operator.divide(&heritage))?
                 .map_err(|error| error.context(format!("operator `{}`", operator.name())))?;
         }
-        self.parts.inboxes.iter().try_for_each(|inbox| {
-            inbox.fill(self.store, self.in_flight(inbox, held.remove(&inbox.shuffle).unwrap_or_default())?)
+        divided.inboxes.iter().try_for_each(|inbox| {
+            match self.in_flight(inbox, held.remove(&inbox.shuffle).unwrap_or_default())? {
+                records if parts.is_divided => inbox.fill(self.store, records),
+                records if records.is_empty() => Ok(()),
+                _ => Err(Error::configuration(format!(
+                    "the old application has run again after its check, and left records in shuffle `{}`. A single task has no shuffles, \
+                     so delete the topics and the directory of this application, and give it two tasks",
+                    inbox.shuffle
+                ))),
+            }
         })
     }
 
@@ -125,18 +144,7 @@ impl Assembly<'_> {
         held: &mut BTreeMap<String, Vec<Shuffled>>,
     ) -> Result<Option<StateReader>> {
         let checkpoint = &self.old[parent as usize].checkpoint;
-        make_empty(scratch)?;
-        let fetched = Arc::new(LocalSnapshotStore::open(&scratch.join("checkpoints"))?);
-        Checkpoints::new(&self.predecessor.storage.checkpoints).fetch(
-            checkpoint,
-            &fetched,
-            &scratch.join("files"),
-            Need::Now,
-        )?;
-        fetched.publish(checkpoint.manifest.batch, &checkpoint.manifest.encode()?)?;
-        let incomplete = || Error::new(ErrorKind::Restore, format!("checkpoint {} is incomplete", checkpoint.name));
-        let snapshot = Snapshot::newest(fetched)?.snapshot.ok_or_else(incomplete)?;
-        let reader = StateReader::open(&snapshot, &scratch.join("state"))?;
+        let reader = Checkpoints::new(&self.predecessor.storage.checkpoints).reader(checkpoint, scratch)?;
         let routes = Routes::stored(&self.old[parent as usize].manifest)?;
         let (has_shards, mut merges) = (self.with_shards().contains(&parent), false);
         for operator in &checkpoint.manifest.operators {
@@ -144,11 +152,11 @@ impl Assembly<'_> {
                 .name
                 .strip_suffix(INHERITED)
                 .filter(|_| has_shards)
-                .and_then(|name| routes.name_in(self.parts, name))
+                .and_then(|name| routes.name_in(self.program.divided, name))
             {
                 held.entry(shuffle).or_default().extend(Inbox::stored(&reader, &operator.name)?);
             }
-            let (name, heirs) = (&operator.name, heirs_of(&operator.name, self.parts));
+            let (name, heirs) = (&operator.name, heirs_of(&operator.name, self.program));
             let (mut ranges, mut share) = (Vec::new(), Share::All);
             // Marks are in every shard, whatever the keys.
             if is_by_partition(name) || heirs != Heirs::ByShard && operator.kind == "marks" {
@@ -211,17 +219,22 @@ impl Assembly<'_> {
         let first = &self.old[self.with_shards().start as usize].manifest;
         let batches = self.parents.iter().map(|parent| self.old[*parent as usize].manifest.batch.as_ms());
         let (task, mut batch_ms) = (self.task, batches.fold(0, u64::max));
+        let Program { parts, divided } = self.program;
+        let (_, zero_ms) = clock_ms(first, parts.is_divided);
         // Panes that wait for their slide need a time between the last one and the first batch.
         while first.interval_ms == 1
-            && self.parts.is_divided
-            && self.parts.slides_ms.iter().any(|slide_ms| *slide_ms > 1 && batch_ms.is_multiple_of(*slide_ms))
+            && divided.is_divided
+            && parts.slides_ms.iter().any(|slide_ms| *slide_ms > 1 && (batch_ms - zero_ms).is_multiple_of(*slide_ms))
         {
             batch_ms += 1;
         }
         let routes = Routes::stored(first)?;
-        let fingerprint = first.fingerprint.renamed(&|stored| routes.name_in(self.parts, stored));
+        let fingerprint = match self.program.merges_all() {
+            true => parts.fingerprint.clone(),
+            false => first.fingerprint.renamed(&|stored| routes.name_in(parts, stored)).placed_like(&parts.fingerprint),
+        };
         let mut accumulators = if task.number == 0 { shares::accumulators(self.old) } else { BTreeMap::new() };
-        if self.parts.on_input_rules.is_some() || first.accumulators.contains_key(input_rules::NAME) {
+        if parts.on_input_rules.is_some() || first.accumulators.contains_key(input_rules::NAME) {
             accumulators.insert(input_rules::NAME.into(), self.old[self.with_shards().start as usize].input_rules);
         }
         Ok(Manifest {
@@ -230,13 +243,13 @@ impl Assembly<'_> {
             batch: BatchTime::from_ms(batch_ms),
             zero: first.zero,
             interval_ms: first.interval_ms,
-            fingerprint: fingerprint.placed_like(&self.parts.fingerprint),
+            fingerprint,
             plans: 0,
             log: BlockId([0; 16]),
             runs: Vec::new(),
             // For this application, all sinks are new.
             sinks: Vec::new(),
-            sources: shares::positions(self.old, self.parts)?,
+            sources: shares::positions(self.old, parts)?,
             accumulators,
         })
     }
@@ -248,17 +261,33 @@ fn clock_ms(manifest: &Manifest, has_common_zero: bool) -> (u64, u64) {
     (manifest.batch.as_ms(), if has_common_zero { zero_ms % manifest.interval_ms } else { zero_ms })
 }
 
-/// Refuses an old task that is far behind its shuffles, or whose records would get other steps.
-pub(super) fn check_in_flight(storage: &TaskStorage, old: &OldTask, parts: &GraphParts) -> Result<()> {
-    let routes = Routes::stored(&old.manifest)?;
-    for inbox in routes.with_other_steps(parts) {
-        let mut waits = Inbox::holds_records(&old.checkpoint.manifest, routes.first_name(&inbox.shuffle));
+/// Refuses an old task that is far behind its shuffles, or whose records in them would get other steps or have no place.
+pub(super) fn check_in_flight(
+    storage: &TaskStorage,
+    old: &OldTask,
+    program: Program<'_>,
+    directory: &Path,
+) -> Result<()> {
+    let (parts, routes, files) =
+        (program.divided, Routes::stored(&old.manifest)?, Checkpoints::new(&storage.checkpoints));
+    let has_records = |inbox: &Inbox| {
+        let (mut waits, shuffle) = (false, routes.first_name(&inbox.shuffle));
         read_in_flight(storage, old, inbox, &mut |record| inbox.is_of_program(&record).map(|is| waits |= is))?;
-        parts.doubts.at(&*inbox.shuffle).raise(
-            Doubt::CHANGED_STEPS,
-            waits.into(),
-            "records of the old application wait in the shuffle",
-        )?;
+        Ok::<_, Error>(waits || fit::holds_records((&files, &old.checkpoint), (shuffle, inbox), directory)?)
+    };
+    for inbox in parts.inboxes.iter().filter(|_| program.merges_all()) {
+        if has_records(inbox)? {
+            return Err(Error::configuration(format!(
+                "records wait in shuffle `{}`, and a single task has no shuffles. Run the old application with {} until they are through, \
+                 and stop it again. Or choose two tasks, with another id and directory; one process can run both",
+                inbox.shuffle,
+                Term(".draining()", "draining=True")
+            )));
+        }
+    }
+    for inbox in routes.with_other_steps(parts) {
+        let detail = "records of the old application wait in the shuffle";
+        parts.doubts.at(&*inbox.shuffle).raise(Doubt::CHANGED_STEPS, has_records(inbox)?.into(), detail)?;
     }
     let mut bytes = 0;
     parts.inboxes.iter().try_for_each(|inbox| {

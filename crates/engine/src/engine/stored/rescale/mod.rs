@@ -4,6 +4,7 @@
 //! through a shuffle. From then on it is a task like any other, and does not look at the old application again.
 //!
 //! - `shares` says which old tasks have the keys of a new one, and refuses what cannot be divided
+//! - `sinks` asks the new program's sinks whether they would take it
 //! - `seal` ends the old application for good, so that no record is processed by both
 //! - `mark` keeps the new application from beginning a task without state
 //! - `saved` keeps a copy of the old tasks, to which an application can go back
@@ -14,12 +15,16 @@ pub(crate) mod mark;
 pub(crate) mod saved;
 mod seal;
 mod shares;
+mod sinks;
+
+pub(crate) use sinks::NewSinks;
 
 use std::sync::{Arc, Mutex, PoisonError};
 
 use xxhash_rust::xxh3::xxh3_64;
 
 use super::checkpoints::{Checkpoints, Stored};
+use super::directory::{TRANSFER, path_of};
 use crate::engine::base::manifest::Manifest;
 use crate::engine::base::settings::Settings;
 use crate::stream::GraphParts;
@@ -32,6 +37,10 @@ pub(crate) struct Predecessor {
     storage: ClusterStorage,
     /// The savepoint to continue, in place of its last state.
     savepoint: Option<String>,
+    /// If a single task continues several: its program as the first of them would have it, or why that cannot be.
+    divided: Option<Mutex<Result<GraphParts>>>,
+    /// `None` once they are checked.
+    sinks: Mutex<Option<NewSinks>>,
     /// Its tasks, once all are sealed.
     sealed: Mutex<Option<Arc<[OldTask]>>>,
 }
@@ -49,9 +58,37 @@ struct OldTask {
     input_rules: i64,
 }
 
+/// The program of a new task.
+#[derive(Clone, Copy)]
+struct Program<'a> {
+    parts: &'a GraphParts,
+    /// Has the shuffles of the old tasks, and knows the homes of their keys. It differs from `parts` only if one task continues several.
+    divided: &'a GraphParts,
+}
+
+impl Program<'_> {
+    fn merges_all(self) -> bool {
+        self.divided.is_divided && !self.parts.is_divided
+    }
+}
+
 impl Predecessor {
-    pub(crate) fn new(application: &str, storage: ClusterStorage, savepoint: Option<String>) -> Self {
-        Predecessor { application: application.to_owned(), storage, savepoint, sealed: Mutex::default() }
+    pub(crate) fn new(
+        application: &str,
+        storage: ClusterStorage,
+        savepoint: Option<String>,
+        divided: Option<Result<GraphParts>>,
+        sinks: NewSinks,
+    ) -> Self {
+        let (divided, sinks) = (divided.map(Mutex::new), Mutex::new(Some(sinks)));
+        Predecessor {
+            application: application.to_owned(),
+            storage,
+            savepoint,
+            divided,
+            sinks,
+            sealed: Mutex::default(),
+        }
     }
 
     /// Returns the deployment of a task that continues old ones, of which `first` is the first one's. Its first half says what it
@@ -61,9 +98,13 @@ impl Predecessor {
         (u128::from(mark) << 64 | u128::from(xxh3_64(&first))).to_be_bytes()
     }
 
+    fn is_continued_by(&self, task: &Task, deployment: [u8; 16]) -> bool {
+        deployment[..8] == self.deployment(task, [0; 16])[..8]
+    }
+
     /// Refuses a task that has begun without the state of this application. Both could run otherwise.
     pub(crate) fn check_continued(&self, task: &Task, manifest: &Manifest) -> Result<()> {
-        if manifest.deployment[..8] == self.deployment(task, [0; 16])[..8] {
+        if self.is_continued_by(task, manifest.deployment) {
             return Ok(());
         }
         Err(Error::configuration(format!(
@@ -95,8 +136,8 @@ impl Predecessor {
     }
 
     /// Returns the old tasks, none of which can run again. They are sealed only if this program can continue all of them.
-    fn sealed(&self, storage: &TaskStorage, settings: &Settings, parts: &GraphParts) -> Result<Arc<[OldTask]>> {
-        let task = &storage.task;
+    fn sealed(&self, storage: &TaskStorage, settings: &Settings, program: Program<'_>) -> Result<Arc<[OldTask]>> {
+        let (task, scratch) = (&storage.task, path_of(settings)?.join(TRANSFER));
         let mut known = self.sealed.lock().unwrap_or_else(PoisonError::into_inner);
         if let Some(known) = &*known {
             return Ok(known.clone());
@@ -106,15 +147,16 @@ impl Predecessor {
             None => seal::look(&self.storage_of(number), &task.application),
         };
         let mut old: Vec<OldTask> = (0..self.storage.count).map(look).collect::<Result<_>>()?;
-        shares::check(&old, settings, parts)?;
+        shares::check(&old, settings, program)?;
         if old.iter().any(|old| !old.is_sealed) {
             Checkpoints::new(&self.storage.checkpoints).check_files(old.iter().map(|old| &old.checkpoint))?;
             // A sealed task could not catch up.
             if old.iter().all(|old| !old.is_sealed) {
-                let check = |(number, old)| assemble::check_in_flight(&self.storage_of(number), old, parts);
+                let check = |(number, old)| assemble::check_in_flight(&self.storage_of(number), old, program, &scratch);
                 (0..).zip(&old).try_for_each(check)?;
+                self.check_sinks(&old[0], &scratch)?;
             }
-            self.copy_shared_files(storage, parts)?;
+            self.copy_shared_files(storage, program.parts)?;
             mark::write(storage, &self.application)?;
             for (number, old) in (0..).zip(&mut old).filter(|(_, old)| !old.is_sealed) {
                 *old = seal::seal(&self.storage_of(number), old, &task.application)?;

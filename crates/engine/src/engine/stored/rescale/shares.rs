@@ -5,14 +5,14 @@ use std::ops::Range;
 
 use millpond_state::OperatorRecord;
 
-use super::OldTask;
+use super::{OldTask, Program};
 use crate::engine::base::manifest::SourceState;
 use crate::engine::base::routes::Routes;
 use crate::engine::base::rules;
 use crate::engine::base::settings::{SHARDS, Settings};
 use crate::engine::stored::directory::{partitions_of, path_of};
 use crate::engine::stored::fit;
-use crate::stream::{GraphParts, Home, Share, is_dispensable};
+use crate::stream::{GraphParts, Home, PROGRESS, Share, is_dispensable};
 use millpond_connector::cluster::{Task, task_of_shard};
 use millpond_connector::error::{Error, Result};
 use millpond_connector::remedy::ON_THE_BUILDER;
@@ -58,9 +58,11 @@ pub(super) fn base_of(stored: &str) -> &str {
     stored.split('/').next().unwrap_or_default()
 }
 
-pub(super) fn heirs_of(stored: &str, parts: &GraphParts) -> Heirs {
+pub(super) fn heirs_of(stored: &str, program: Program<'_>) -> Heirs {
+    let parts = program.divided;
     match parts.homes.get(base_of(stored)) {
         _ if !parts.is_divided => Heirs::Whole,
+        _ if program.merges_all() && stored.ends_with(PROGRESS) => Heirs::None,
         Some(Home::ByShard) => Heirs::ByShard,
         Some(Home::FirstTask) => Heirs::First,
         Some(Home::ByRecordKey) => Heirs::ByRecordKey,
@@ -109,8 +111,8 @@ fn is_shuffle(name: &str, parts: &GraphParts) -> bool {
 }
 
 /// Refuses a program that cannot continue the old tasks.
-pub(super) fn check(old: &[OldTask], settings: &Settings, parts: &GraphParts) -> Result<()> {
-    let is_removed = |name: &str| fit::is_removed(name, settings);
+pub(super) fn check(old: &[OldTask], settings: &Settings, program: Program<'_>) -> Result<()> {
+    let (parts, is_removed) = (program.divided, |name: &str| fit::is_removed(name, settings));
     let mut types = BTreeMap::new();
     for task in old {
         // The start would refuse these too, but only after the old application is sealed.
@@ -135,7 +137,8 @@ pub(super) fn check(old: &[OldTask], settings: &Settings, parts: &GraphParts) ->
             let name = base_of(&operator.name);
             // The watermark of a shuffle's writer follows from the next records, and its inbox is dealt out like its topic.
             let is_needless = shuffle_of(name).is_some() || is_dispensable(&operator.name);
-            if heirs_of(&operator.name, parts) == Heirs::None && !is_needless && !is_removed(name) {
+            let is_needless = is_needless || operator.name.ends_with(PROGRESS);
+            if heirs_of(&operator.name, program) == Heirs::None && !is_needless && !is_removed(name) {
                 return Err(Error::configuration(format!(
                     "the state of `{name}` cannot be divided among other tasks. That needs an operator by key after shuffle() or co_partitioned(), or any \
                      after gather(), with its old name. Rename it only in a later deployment. To begin it anew, call .removed(\"{name}\") {ON_THE_BUILDER}"
@@ -157,7 +160,31 @@ pub(super) fn check(old: &[OldTask], settings: &Settings, parts: &GraphParts) ->
     if old.iter().any(|task| task.checkpoint.manifest.partitions != old[0].checkpoint.manifest.partitions) {
         return Err(Error::configuration("the old tasks have different numbers of partitions"));
     }
-    fit::check_types(&old[0].checkpoint.manifest, parts, settings, &path_of(settings)?).map(drop)
+    if program.merges_all() {
+        check_unchanged(&old[0], program)?;
+        positions(old, program.parts)?;
+    }
+    fit::check_types(&old[0].checkpoint.manifest, program.parts, settings, &path_of(settings)?).map(drop)
+}
+
+/// Refuses a changed program for the one task that continues several. Its start cannot compare the two, because it lacks the shuffles.
+fn check_unchanged(old: &OldTask, Program { parts, divided }: Program<'_>) -> Result<()> {
+    let routes = Routes::stored(&old.manifest)?;
+    let earlier = old.manifest.fingerprint.renamed(&|stored| routes.name_in(divided, stored));
+    if let Some(change) = divided.fingerprint.difference(&earlier).first() {
+        return Err(Error::configuration(format!(
+            "a single task continues several only with the same program, but {change}. Change it in a later deployment"
+        )));
+    }
+    let names = |parts: &GraphParts| {
+        let names = parts.operators.iter().map(|operator| operator.name().to_owned());
+        BTreeSet::from_iter(names.filter(|name| !is_shuffle(base_of(name), divided) && !name.ends_with(PROGRESS)))
+    };
+    names(parts).symmetric_difference(&names(divided)).next().map_or(Ok(()), |name| {
+        Err(Error::configuration(format!(
+            "several tasks store `{name}` in another way than a single one. Choose two tasks, with another id and directory; one process can run both"
+        )))
+    })
 }
 
 /// Returns where the sources of this task continue. Shuffles begin anew.
