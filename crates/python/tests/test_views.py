@@ -209,6 +209,37 @@ def test_a_view_in_a_cluster_has_the_rows_of_all_tasks(brokers, tmp_path):
         wait(running, "the state", lambda: running.state(turnover).get_many("abcd") == [(name, 3) for name in "abcd"])
 
 
+def test_half_of_an_update_does_not_become_a_dead_letter_in_a_cluster(brokers, tmp_path):
+    site, producer = Site(brokers, tmp_path), Producer({"bootstrap.servers": brokers})
+    app = site.app(2)
+    parts = app.source("in", site.source()).map(lambda text: ("a", int(text))).to_table("parts").with_columns(int, key_type=str)
+    site.write(app.sql("share", "select 6 % sum(value) from parts", tuple, parts=parts).table().updates())
+    site.write(app.dead_letters(), "dead")
+    with pytest.raises(mp.Error, match="by zero"), app.start() as running:
+        for value, is_done in ("4", lambda changes: changes and changes[-1][1] == [2]), ("0", lambda _: site.read("dead")):
+            producer.produce(site.input, value, partition=0)
+            producer.flush()
+            site.until(running, is_done)
+    assert site.read("dead") == []
+
+
+def test_a_row_without_an_added_field_has_its_default(pond):
+    class Before(NamedTuple):
+        shop: str
+
+    class After(NamedTuple):
+        shop: str
+        fee: Decimal | None = Decimal("0.5")
+        items: int = 1
+
+    def build(app):
+        rows = source(app, "rows").to_table("t").with_columns(After, key_type=int)
+        collect(app.sql("sums", "select sum(fee), sum(items) from t", tuple, t=rows).table().updates())
+
+    test = pond(build).feed("rows", [(1, Before("a")), (2, After("b", None, 3))]).tick()
+    assert list(rows_of(test.output("out")).values()) == [(Decimal("0.5"), 4)]
+
+
 COUNTS = """
 import millpond as mp
 

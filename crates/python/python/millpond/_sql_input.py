@@ -1,14 +1,15 @@
 """Finds the columns that SQL sees in the records of a stream or a table."""
 
 import enum
+import inspect
 import typing
 from collections.abc import Mapping
-from datetime import date, datetime, timedelta
+from datetime import date, datetime, time, timedelta
 from decimal import Decimal
 from typing import Any
 from uuid import UUID
 
-from millpond import _columns, _millpond, _rows, _types
+from millpond import _codec, _columns, _millpond, _rows, _types
 from millpond._columns import Field
 from millpond._plan import Node, RowType
 
@@ -64,6 +65,31 @@ class Columns(_columns.Columns):
         return kind, _members(annotation, int if kind.startswith("int") else str)
 
 
+class _InputColumns(Columns):
+    """A row that was stored before its class got a field has the default of that field."""
+
+    def record(self, annotation: Any, way: list[int], name: str, prefix: str | None) -> Field:
+        own, kind, fields = super().record(annotation, way, name, prefix)
+        return own, kind, _with_defaults(_types.unwrapped(annotation), fields) if kind == "struct" else fields
+
+    def _type(self, one: Any, annotation: Any, path: tuple[str | None, ...]) -> tuple[str, list[Field]]:
+        kind, fields = super()._type(one, annotation, path)
+        return kind, _with_defaults(one, fields) if kind == "struct" else fields
+
+
+def _with_defaults(cls: Any, fields: list[Field]) -> list[Field]:
+    """Only constants count, because a factory could give a row another value when it leaves a view."""
+    if not isinstance(cls, type) or typing.get_origin(cls) or not _codec.fields_of(cls):
+        return fields
+    constants = (str, int, float, bytes, Decimal, enum.Enum, date, time, timedelta, UUID)
+    defaults: dict[str, Field] = {
+        name: (_millpond.encode(one.default).decode("latin-1"), "", [])
+        for name, one in inspect.signature(cls).parameters.items()
+        if isinstance(one.default, constants) and not _codec.is_unset(type(one.default))
+    }
+    return [(one[0], "default", [one, defaults[one[0]]]) if one[0] in defaults else one for one in fields]
+
+
 def _members(annotation: Any, cls: type) -> list[Field]:
     """Returns the name and the value of each member of an enum, if the value has this class."""
     options = [one for option in _rows.options_of(annotation) for one in _columns._literals(option)]
@@ -98,7 +124,7 @@ def table(name: str, row_type: RowType | None, *, has_keys: bool = False) -> dic
         raise TypeError(
             f"SQL needs the columns of `{name}`. Declare them with .with_columns(YourClass) or .with_columns({{'id': int}})"
         )
-    found, key = Columns(row_type.column_types), None
+    found, key = _InputColumns(row_type.column_types), None
     record = found.record(row_type.row, [1] if has_keys else [], "value", "")
     columns, found.columns = found.columns, []
     names = [column for column, _ in columns]

@@ -62,6 +62,9 @@ impl Input {
         if kind == "optional" {
             return self.column(&inner[0], cells.into_iter().map(|cell| cell.filter(|one| !one.is_null())).collect());
         }
+        if kind == "default" {
+            return self.column(&inner[0], cells);
+        }
         let at = |error: Error| if name.is_empty() { error } else { error.context(format!("column `{name}`")) };
         let array = match kind.as_str() {
             "struct" => self.structs(inner, &cells),
@@ -121,7 +124,7 @@ fn nulls(cells: &Cells) -> Option<NullBuffer> {
     Some(cells.iter().map(Option::is_some).collect())
 }
 
-/// A tuple fills the fields in their order. Other records may have further fields, and lack the optional ones.
+/// A tuple fills the fields in their order. Other records may have further fields, and lack those that are optional or have a default.
 fn values_of(record: &Datum, fields: &[Field]) -> Result<Vec<Datum>> {
     let all = parts(record);
     let named: Vec<(&str, &Datum)> = match record.reader().token()? {
@@ -131,7 +134,13 @@ fn values_of(record: &Datum, fields: &[Field]) -> Result<Vec<Datum>> {
         _ => return Err(unfit(record, &format!("record of {} fields", fields.len()))),
     };
     let value = |Field(name, ..): &Field| named.iter().find(|(other, _)| other == name).map(|found| found.1.clone());
-    Ok(fields.iter().map(|field| value(field).unwrap_or_default()).collect())
+    Ok(fields.iter().map(|field| value(field).unwrap_or_else(|| default_of(field))).collect())
+}
+
+/// The second part of a field with a default has the bytes of that value as its name, one in each character.
+fn default_of(Field(_, kind, inner): &Field) -> Datum {
+    let Some(Field(bytes, ..)) = inner.get(1).filter(|_| kind == "default") else { return Datum::default() };
+    details::without(&Datum::from_bytes(&Vec::from_iter(bytes.chars().map(|byte| byte as u8)))).into_owned()
 }
 
 /// `members` has the names of the members of enums, each with the text that stands for it.
