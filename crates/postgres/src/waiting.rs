@@ -203,7 +203,10 @@ impl Run {
     ) -> Result<(), String> {
         let targets = || plan.sources.iter().zip(plan.target.filled.iter().map(|at| &columns[*at]));
         let is_plain = |(source, column): (&Source, &Column)| {
-            matches!(source, Source::Value(_)) && column.form == Form::Plain && !column.is_array
+            matches!(source, Source::Value(_))
+                && column.form == Form::Plain
+                && !column.is_array
+                && column.scale.is_none()
         };
         let has_none = self.layout.contains(&note::layout::NONE);
         // A mirror can leave values out, or have them in another order.

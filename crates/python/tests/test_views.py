@@ -308,6 +308,26 @@ def test_a_view_keeps_each_table_in_its_role(pond, query, before):
     assert test.tick().doubts() == []
 
 
+@pytest.mark.parametrize(("view", "sinks", "doubt"), [("v", "ab", "unfilled_reader"), ("w", "a", "replaced_table")])
+def test_the_changes_of_a_view_reach_a_reader_from_their_beginning(pond, view, sinks, doubt):
+    def program(view, sinks):
+        def build(app):
+            if view != "v":
+                app.removed("v")
+            changes = app.sql(view, TURNOVER, orders=app.table("orders", mp.Channel(), Order)).weighted()
+            for sink in sinks:
+                changes.sink(sink, mp.FileSink(sink))
+
+        return build
+
+    test = pond(program("v", "a"), edition=2)
+    test.tick().stop_gracefully().build = program(view, sinks)
+    with pytest.raises(mp.ConfigurationError, match=doubt):
+        test.tick()
+    test.build = program("v", "a")
+    assert test.tick().doubts() == []
+
+
 @pytest.mark.parametrize("outer", ["price", "sum(price)", "distinct price"])
 def test_a_union_cannot_give_a_branch_the_table_of_its_neighbour(pond, outer):
     query = f"select {outer} from (select price from x union all select -price from y union all select price from z)"

@@ -19,6 +19,7 @@ pub mod partitioned;
 mod planned;
 mod record;
 mod relay;
+mod seek;
 #[doc(hidden)]
 pub mod server_waits;
 mod status;
@@ -37,6 +38,7 @@ pub use partitioned::{PartitionedLog, PartitionedSource};
 pub use planned::PlannedBatches;
 pub use record::{OwnedRecord, RecordDetails, RecordRef};
 pub use relay::{Relay, RelayWriter};
+pub use seek::SeekTo;
 pub use status::{PartitionStatus, PassedOver, SourceStatus};
 pub use table::{KeyedChange, RowEdit, Stamp, TableChange, TableEdit};
 
@@ -83,33 +85,6 @@ pub enum DataLoss {
     /// Report the loss to the log and to listeners, and continue with the remaining records. A replay cannot recompute
     /// output from lost records, so that start also needs `accept_changed_program()` on the builder.
     Skip,
-}
-
-/// Where a partition continues after `millpond seek`.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
-#[serde(rename_all = "snake_case")]
-pub enum SeekTo {
-    /// The offset of the next record.
-    Offset(u64),
-    /// The first record that is not older than this, in ms since the Unix epoch.
-    TimeMs(u64),
-}
-
-impl SeekTo {
-    #[doc(hidden)]
-    pub fn number(self) -> Result<i64> {
-        let (SeekTo::Offset(number) | SeekTo::TimeMs(number)) = self;
-        number.try_into().map_err(|_| Error::configuration(format!("{self} is beyond 2^63")))
-    }
-}
-
-impl std::fmt::Display for SeekTo {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        match self {
-            SeekTo::Offset(offset) => write!(f, "offset {offset}"),
-            SeekTo::TimeMs(ms) => write!(f, "time {}", BatchTime::from_ms(*ms)),
-        }
-    }
 }
 
 /// The argument of [`Source::expect_use`].

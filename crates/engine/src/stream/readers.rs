@@ -1,10 +1,12 @@
 //! Which parts read a stream, and whether they take results that replace each other for new facts.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use millpond_connector::doubt::{Doubt, Doubts};
+use millpond_connector::error::Result;
 
-use super::{AnyOperator, DStream, Graph, GraphParts, INHERITED, PartInfo};
+use super::{AnyOperator, DStream, Fingerprint, Graph, GraphParts, INHERITED, PartInfo, of_view};
 
 #[derive(Default)]
 pub(super) struct Replacements {
@@ -13,6 +15,8 @@ pub(super) struct Replacements {
     /// The windows whose slides repeat records.
     pub(super) overlapping: Vec<Arc<str>>,
     accumulating: Vec<String>,
+    /// The streams with the changes of a view, each with the name of that view.
+    of_views: Vec<(Arc<str>, String)>,
     /// The tables whose input may have got new keys.
     pub(super) rekeyed: Vec<String>,
 }
@@ -40,6 +44,32 @@ impl GraphParts {
 
     fn readers_of_each<'p>(&'p self, streams: &'p [Arc<str>]) -> impl Iterator<Item = (&'p Arc<str>, &'p PartInfo)> {
         streams.iter().flat_map(|stream| self.readers_of(stream).into_iter().map(move |part| (stream, part)))
+    }
+
+    /// Finds the readers whose changes do not add up to their view, because one of the two is new.
+    pub(crate) fn compare_views(&self, earlier: &Fingerprint) -> Result<()> {
+        let views = |program: &Fingerprint| {
+            BTreeSet::from_iter(program.0.keys().filter_map(|name| Some(of_view(name)?.0.to_owned())))
+        };
+        let (were, are) = (views(earlier), views(&self.fingerprint));
+        for (stream, view) in &self.replacements.of_views {
+            for PartInfo { name, .. } in self.readers_of(stream) {
+                let doubts = self.doubts.at(name.clone());
+                match (were.contains(view), earlier.0.contains_key(&**name), were.difference(&are).next()) {
+                    (true, false, _) => {
+                        let detail =
+                            format!("`{name}` gets only the later changes of `{view}`. Give the view a new name too");
+                        doubts.raise(Doubt::UNFILLED_READER, 1, detail)?;
+                    }
+                    (false, true, Some(was)) => {
+                        let detail = format!("`{name}` may have the rows of `{was}`, and reads `{view}` now");
+                        doubts.raise(Doubt::REPLACED_TABLE, 1, detail)?;
+                    }
+                    _ => {}
+                }
+            }
+        }
+        Ok(())
     }
 
     pub(super) fn doubt_replacements(&self) {
@@ -85,6 +115,14 @@ impl Graph<'_> {
 }
 
 impl<T> DStream<'_, T> {
+    /// Notes that the records are the changes of a view's rows. It is public for SQL.
+    #[doc(hidden)]
+    pub fn changes_of(self, view: &str) -> Self {
+        let streams = self.upstream.iter().map(|stream| (stream.clone(), view.to_owned()));
+        self.graph.with_parts(|parts| parts.replacements.of_views.extend(streams));
+        self
+    }
+
     /// Notes that each record replaces the last one of its key.
     pub(super) fn replacing(self) -> Self {
         self.graph.with_parts(|parts| parts.replacements.streams.extend(self.upstream.iter().cloned()));

@@ -194,8 +194,10 @@ impl<'g> UntypedView<'g> {
             self.schema.fields().iter().map(|field| field.name()).collect::<Vec<_>>(),
             self.meanings(&all),
         ));
+        let name = self.name.clone();
         let totals = self
             .by_key(result, all, Vec::new())?
+            .changes_of(&name)
             .map(|(row, changes)| (row, changes.iter().map(|change| change.1).sum()));
         Ok(Edge::of_records(totals.filter(|change| change.1 != 0), move |changes| {
             Chunk::of(&schema, &changes).map_err(failed)

@@ -4,7 +4,7 @@
 //! a task log, and its checkpoints in an object store, so its directory is a cache. The directory is used if the newest record of the
 //! task log comes from a run that it knows. Otherwise another process has continued the task, and the directory is made again.
 //!
-//! - `open` checks a pipeline, and opens its tasks; `shuffles` sees that a changed program leaves no record behind
+//! - `open` checks a pipeline, and opens its tasks; `context` starts it; `shuffles` sees that a changed program leaves no record behind
 //! - `check` lists the topics and rights that it needs
 //! - `report` fills in what a process says of itself, and `roster` is what it knows of all others
 //! - `placement` decides what to do with each task, `process` is the thread that does it, `slot` the thread of each task
@@ -15,6 +15,7 @@
 mod check;
 #[cfg(feature = "console")]
 mod console;
+mod context;
 mod futures;
 mod listener;
 mod open;
@@ -32,7 +33,8 @@ mod state;
 mod status;
 mod verdict;
 
-pub use open::{ClusterContext, InCluster};
+pub use context::ClusterContext;
+pub use open::InCluster;
 pub use running::RunningCluster;
 pub use state::ClusterState;
 pub use status::{ClusterStatus, MemberStatus, TaskMove, TaskStatus};

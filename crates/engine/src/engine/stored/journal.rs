@@ -94,6 +94,7 @@ impl Journal {
             parts.doubts.at(table).raise(Doubt::INCOMPLETE_TABLE, 1, detail)?;
         }
         parts.fills.iter().try_for_each(|fill| fill.compare(&manifest.fingerprint, parts))?;
+        parts.compare_views(&manifest.fingerprint)?;
 
         let journal = Journal {
             log,
