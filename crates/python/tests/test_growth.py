@@ -130,10 +130,10 @@ def test_a_source_can_be_added_after_a_deployed_model_has_moved_in(site):
         deploy = mp.Deploy("model", b"0", bytes.decode, through=mp.KafkaTopic(site.brokers, topic) if tasks == 1 else None)
         site.write(app.source("in", site.source()).map(lambda one, _: one.model, model=deploy))
         for name in names[1:]:
-            site.write(app.source(name, site.source()), name)
+            site.write(app.source(name, site.source()), "copy")
         with app.start() as running:
             running.await_ready()
-            site.results(running, 1, "out" if names == ["in"] else "added")
+            site.results(running, 1, "out" if names == ["in"] else "copy")
 
 
 def joining(site, app, on=int, name="join"):

@@ -164,19 +164,22 @@ fn after_a_kill_a_program_that_would_answer_differently_is_refused() {
 #[test]
 fn after_a_kill_a_first_sink_does_not_hide_that_answers_were_given() {
     let app = App::new();
-    let life = |factor: u64| {
+    let life = |factor: u64, has_sink: bool, (id, amount): (&str, u64)| {
         let (running, asker) = serve(&app, |asked| {
-            if factor > 1 {
-                app.sink(asked.clone());
+            if has_sink {
+                app.sink(asked.graph().dead_letters(10));
             }
-            asked.map_values(move |amount| amount * factor)
+            totals(asked).map_values(move |total| total * factor)
         })?;
-        let answer = asker.ask("a", 5, LIMIT).wait();
+        let answer = asker.ask(id, amount, LIMIT).wait();
         running.stop().and(answer)
     };
-    assert_eq!(life(1).unwrap(), 5);
-    assert_has(&life(2).unwrap_err().to_string(), &["the program was changed"]);
-    assert_eq!(life(1).unwrap(), 5);
+    assert_eq!(life(1, false, ("a", 5)).unwrap(), 5);
+    for _ in 0..2 {
+        assert_has(&life(2, true, ("a", 5)).unwrap_err().to_string(), &["in.answers"]);
+    }
+    assert_has(&life(1, false, ("poison", 0)).unwrap_err().to_string(), &["nothing to add"]);
+    assert_eq!([("a", 9), ("b", 1)].map(|request| life(1, true, request).unwrap()), [5, 6]);
 }
 
 #[test]

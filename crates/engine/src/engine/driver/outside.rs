@@ -32,6 +32,8 @@ pub(super) struct Contacts {
     pub(super) unlogged: BTreeMap<BatchTime, Answers>,
     /// The newest batch that a subscriber may have seen.
     pub(super) published: BatchTime,
+    /// The newest batch whose answers an earlier program has given without a sink.
+    pub(super) given: BatchTime,
     /// `for_each_rdd` sees batches before their commit.
     pub(super) has_effects: bool,
     /// The parts that this start has added, and that its replay has no answers for.
@@ -51,6 +53,7 @@ impl Contacts {
             readable: if parts.has_answers { parts.readable.clone() } else { Vec::new() },
             unlogged: BTreeMap::new(),
             published: BatchTime::default(),
+            given: BatchTime::default(),
             has_effects: parts.with_effects.is_some(),
             added: Arc::default(),
         }
@@ -95,7 +98,7 @@ impl Driver {
     /// Returns the newest batch that a sink may have. Without cursors, that is each batch with logged answers.
     pub(super) fn fixed_until(&self) -> BatchTime {
         let known = self.outputs.replayed(self.machine.committed);
-        if self.has_cursors() { known } else { known.max(self.journal.plans.answered()) }
+        known.max(if self.has_cursors() { self.contacts.given } else { self.journal.plans.answered() })
     }
 
     pub(super) fn has_cursors(&self) -> bool {

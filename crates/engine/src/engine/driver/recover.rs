@@ -61,16 +61,17 @@ impl Driver {
         // An orchestrator does not start the former version again.
         let can_move = self.member.is_some() || self.alone.is_some();
         let undone = additions::undo(&mut self.journal.manifest, replayed);
-        let fingerprint = &self.journal.replaying_program(can_move);
-        self.contacts.added =
-            self.journal.fingerprint.0.keys().filter(|name| !fingerprint.0.contains_key(*name)).cloned().collect();
-        // A program without sinks has given each answer that it has logged.
+        // A program without sinks has given each answer that it has logged. Its remedy for a failed request adds a sink.
         let stored = &self.journal.manifest.fingerprint;
         let has_given = !can_move
             && stored.0.keys().any(|name| name.ends_with(".answers"))
             && stored.0.keys().all(|name| stored.kind_of(name) != Some("sink"));
-        let seen = if has_given { replayed.max(self.journal.plans.answered()) } else { replayed };
-        self.journal.checkpoint().check_fingerprint(fingerprint, seen, accepted).inspect_err(needs_old)?;
+        self.contacts.given = if has_given { self.journal.plans.answered() } else { BatchTime::default() };
+        let replayed = replayed.max(self.contacts.given);
+        let fingerprint = &self.journal.replaying_program(can_move || has_given);
+        self.contacts.added =
+            self.journal.fingerprint.0.keys().filter(|name| !fingerprint.0.contains_key(*name)).cloned().collect();
+        self.journal.checkpoint().check_fingerprint(fingerprint, replayed, accepted).inspect_err(needs_old)?;
         opened?;
         tracing::debug!(%snapshot, "state opened");
         fail::fail_point!("recovery-state-opened");

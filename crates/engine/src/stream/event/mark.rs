@@ -98,7 +98,9 @@ impl Mark {
             let known_ms = before.and_then(|before| before.newest_ms);
             let pause_ms =
                 before.and_then(|before| before.silent_ms).map_or(0, |silent_ms| silent_ms.saturating_add(interval_ms));
-            let silent_ms = (part.is_silent() && is_in_reach).then_some(pause_ms);
+            // A batch between the intervals begins no silence, because the next regular one would add a whole interval to it.
+            let counts = interval_ms > 0 || before.is_some_and(|before| before.silent_ms.is_some());
+            let silent_ms = (part.is_silent() && is_in_reach && counts).then_some(pause_ms);
             let neighbours = guards.neighbours.entry(name.clone()).or_default();
             let newest_ms = match silent_ms {
                 _ if Rules::of_batch() < Rules::Second => part.times.newest_ms,
@@ -192,6 +194,20 @@ mod tests {
         let found = watermarks(settings(), &[silent, silent, silent, &[("a", Some(110), true), ("b", Some(20), true)]]);
         assert_eq!(found, [0, 0, 95, 95], "it does not go back");
         assert_eq!(watermarks(settings().wait_for_idle(), &[silent; 9]), [0; 9]);
+    }
+
+    #[test]
+    fn a_batch_between_the_intervals_begins_no_silence() {
+        let (mut mark, mut guards) = (Mark::default(), OfSource::default());
+        let settings = settings().idle_after(Duration::from_secs(1));
+        let is_idle =
+            [(Some(100), 0), (None, 0), (None, 1000), (None, 0), (None, 1000)].map(|(newest, interval_ms)| {
+                let mut reading = reading(&[("a", newest, true)]);
+                reading.interval_ms = Some(interval_ms);
+                mark.advance(&mut guards, settings, settings.in_silence(), &reading, 0);
+                mark.slowest(settings).is_none()
+            });
+        assert_eq!(is_idle, [false, false, false, false, true]);
     }
 
     #[test]
