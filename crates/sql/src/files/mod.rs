@@ -90,7 +90,8 @@ pub(crate) fn typed<T: Serialize + DeserializeOwned + Send + 'static>(
 ) -> Result<Provider> {
     let input = records::Input::of::<T>()?;
     let (schema, columns) = (input.schema(), input.stored);
-    let stored = table(columns.schema(), files, Some(Doubts::here()), open, move |rows, _| records::to_chunks(&columns, &rows))?;
+    let stored =
+        table(columns.schema(), files, Some(Doubts::here()), open, move |rows, _| records::to_chunks(&columns, &rows))?;
     engine::stored::typed("files", stored, &schema).map_err(refused)
 }
 
