@@ -125,6 +125,8 @@ pub struct DStream<'g, T> {
     merge: Option<Arc<Apply<T, T>>>,
     /// Finds the records that remove their key, if these are the updates of a table.
     is_removal: Option<fn(&T) -> bool>,
+    /// Later records can take earlier ones back, so none may be skipped alone.
+    retracts: bool,
     /// The source's number and division, if this is the direct output of a source.
     source: Option<source::FromSource>,
     /// The operator, if this is the direct output of a stateful operator.
@@ -180,6 +182,7 @@ impl<'g> DStream<'g, Untyped> {
             lineage: upstream.lineage,
             merge: None,
             is_removal: None,
+            retracts: false,
             source: None,
             operator: None,
         }
@@ -221,6 +224,7 @@ impl<'g, T: Send + 'static> DStream<'g, T> {
             lineage,
             merge,
             is_removal,
+            retracts: false,
             source,
             operator,
         }
@@ -293,6 +297,7 @@ impl<T: Clone + Send + 'static> Clone for DStream<'_, T> {
             lineage: self.lineage.clone(),
             merge: self.merge.clone(),
             is_removal: self.is_removal,
+            retracts: self.retracts,
             source: self.source,
             operator: None,
         }

@@ -98,17 +98,11 @@ impl<'g, T: Serialize + DeserializeOwned + Send + 'static> DStream<'g, T> {
     /// # }
     /// ```
     pub fn gather(self, name: &str) -> DStream<'g, T> {
-        self.gather_changes(name, true)
-    }
-
-    /// Like [`gather`](Self::gather). A record can become a dead letter there only if no later one takes it back. It is public for SQL.
-    #[doc(hidden)]
-    pub fn gather_changes(self, name: &str, only_appends: bool) -> DStream<'g, T> {
         let graph = self.graph.clone();
         let Some(storage) = graph.cluster() else { return self };
         let name = &graph.first_name(name);
         let Shuffle { sink, source } = storage.log.shuffle(name);
-        let (wire, outgoing) = (Wire::new(), self.outgoing(1));
+        let (wire, outgoing, retracts) = (Wire::new(), self.outgoing(1), self.retracts);
         self.sink_encoded(
             &format!("{name}.out"),
             Boxed(sink),
@@ -117,7 +111,14 @@ impl<'g, T: Serialize + DeserializeOwned + Send + 'static> DStream<'g, T> {
         );
         let received = graph.add_shuffle(name, source, |_| Route::ByShard, outgoing).divisible(true);
         let records = received.try_map(move |record| wire.value(&record.value));
-        if only_appends { records.screened(name) } else { records }.in_scope(Scope::Gathered)
+        if retracts { records } else { records.screened(name) }.in_scope(Scope::Gathered)
+    }
+
+    /// Says whether later records can take earlier ones back. If so, none becomes a dead letter in a [`gather`](Self::gather) that
+    /// directly follows. It is public for SQL.
+    #[doc(hidden)]
+    pub fn retracting(self, retracts: bool) -> Self {
+        DStream { retracts, ..self }
     }
 
     /// Writes each batch to a sink, and then `trailer`, which is computed after all records.

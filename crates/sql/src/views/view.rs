@@ -265,7 +265,7 @@ impl<'g> UntypedView<'g> {
         let gather = (!self.flow.facts.is_gathered).then(|| format!("{}.sql-result", self.name));
         let only_appends = self.flow.facts.only_appends;
         let rows = self.defined(Some(result)).keyed(Split { key, row, side: None });
-        Ok(gather.iter().fold(rows, |rows, name| rows.gather_changes(name, only_appends)).group_by_key())
+        Ok(gather.iter().fold(rows, |rows, name| rows.retracting(!only_appends).gather(name)).group_by_key())
     }
 }
 

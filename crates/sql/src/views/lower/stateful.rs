@@ -46,7 +46,7 @@ pub(super) struct Stage<'g> {
 impl<'g> Stage<'g> {
     fn by_key(&mut self) -> DStream<'g, Keyed> {
         let inputs = self.inputs.drain(..).map(|(edge, split, gather)| {
-            gather.iter().fold(edge.keyed(split), |rows, name| rows.gather_changes(name, self.only_appends))
+            gather.iter().fold(edge.keyed(split), |rows, name| rows.retracting(!self.only_appends).gather(name))
         });
         let rows = inputs.reduce(DStream::union).expect("a step has an input");
         rows.graph().accumulates(&self.name);
