@@ -13,16 +13,21 @@ use crate::support::{App, LIMIT, Outcome, ZERO_MS, batches};
 
 #[test]
 fn stray_addition() {
-    let pipeline = |graph: &Graph<'_>| {
-        graph.accumulator("seen").add(5);
-        graph.source("in", FileSource::directory("in")).print();
-        Ok(())
-    };
-    let sums = three_ways(Doubt::STRAY_ADDITION, "seen", 1, |way| {
-        let mut pond = TestPond::with(pipeline, move |builder| way.apply(builder));
-        Ok((pond.tick().doubts(), pond.running().unwrap().accumulators()["seen"]))
-    });
-    assert_eq!(sums, (0, Some(0)));
+    for is_in_description in [true, false] {
+        let pipeline = move |graph: &Graph<'_>, out: FileSink| {
+            let seen = graph.accumulator("seen");
+            if is_in_description {
+                seen.add(5);
+            }
+            let add_aside = move |_: &u64| {
+                if !is_in_description {
+                    std::thread::scope(|scope| _ = scope.spawn(|| seen.add(5)));
+                }
+            };
+            graph.source("in", batches(&[&[1_u64]])).inspect(add_aside).sink("out", out);
+        };
+        assert_eq!(three_ways(Doubt::STRAY_ADDITION, "seen", 1, |way| App::new().run(way, 1, pipeline)).0, "1\n");
+    }
 }
 
 fn table_of(rows: DStream<'_, u64>) -> millpond::MaterializedTable<'_, u64, ()> {

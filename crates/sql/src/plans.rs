@@ -9,6 +9,7 @@ use datafusion::common::TableReference;
 use datafusion::execution::SessionState;
 use datafusion::logical_expr::LogicalPlan;
 use millpond::{BatchTime, Result};
+use millpond_connector::doubt::Doubts;
 use serde::de::DeserializeOwned;
 
 use crate::engine::{self, Dialect, checks, refused, stored};
@@ -104,7 +105,7 @@ impl<U> Plans<U> {
     /// Runs the query. `streams` has the rows of each stream.
     pub(crate) fn run(&self, streams: Vec<Vec<RecordBatch>>, time: BatchTime) -> Result<Vec<U>> {
         let (query, convert) = &*self.current()?;
-        convert(query.run(streams, time)?)
+        Doubts::here().at(&*self.place).run(|| convert(query.run(streams, time)?))
     }
 
     fn current(&self) -> Result<Planned<U>> {

@@ -67,7 +67,7 @@ impl<'b, T: Serialize + DeserializeOwned + Send + 'static> Sql for Rdd<'b, T> {
             vec![(BATCH.into(), stored::typed(BATCH, Arc::new(table), &input.schema()).map_err(engine::refused)?)];
         let catalog = Catalog { tables, older: Vec::new(), memory_limit_bytes: engine::DEFAULT_MEMORY_LIMIT_BYTES };
         let plans = Plans::new(catalog, query, PLACE, Output::<U>::RECORDS);
-        plans.check().map_err(&at)?;
+        self.under_edition(|| plans.check()).map_err(&at)?;
         let run = move |chunks| plans.run(vec![chunks], time).map_err(&at);
         Ok(records::chunks_of(input.stored, self).repartition(1).glom().try_map(run).flat_map(|records| records))
     }
@@ -109,7 +109,7 @@ pub trait ToRdd {
 
 impl ToRdd for DataFrame {
     fn to_rdd<U: DeserializeOwned + Send + 'static>(&self, batch: &BatchContext) -> Result<Rdd<'static, U>> {
-        let (mapping, chunks) = run(self, Mapping::restore::<U>, Mapping::new::<U>)?;
+        let (mapping, chunks) = batch.under_edition(|| run(self, Mapping::restore::<U>, Mapping::new::<U>))?;
         Ok(batch
             .source(Chunks(chunks))?
             .try_map(move |chunk| mapping.to_records::<U>(&[chunk]))

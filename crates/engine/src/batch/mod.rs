@@ -183,7 +183,21 @@ impl BatchBuilder {
     }
 }
 
+impl<T> Rdd<'_, T> {
+    /// Runs work that is outside of the tasks of this `Rdd`, such as the planning of a query, under the edition of its context.
+    #[doc(hidden)]
+    pub fn under_edition<R>(&self, work: impl FnOnce() -> Result<R>) -> Result<R> {
+        self.env.executor.reports.doubts().or_here().run(work)
+    }
+}
+
 impl BatchContext {
+    /// Like [`Rdd::under_edition`].
+    #[doc(hidden)]
+    pub fn under_edition<R>(&self, work: impl FnOnce() -> Result<R>) -> Result<R> {
+        self.env.executor.reports.doubts().or_here().run(work)
+    }
+
     /// Creates a context with the default settings.
     ///
     /// ```

@@ -7,9 +7,13 @@
 use std::cell::RefCell;
 use std::fmt;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicI64, Ordering};
+use std::sync::atomic::{AtomicI64, AtomicU64, Ordering};
 
 use millpond_connector::doubt::{Doubt, Doubts};
+use millpond_connector::error::Result;
+
+const STRAY: &str =
+    "something was added outside of the functions of a pipeline: it belongs to no batch and is not counted";
 
 /// A named counter for the functions of a pipeline, which counts exactly once per committed batch: task retries,
 /// replays and killed processes do not count twice. Created by [`Graph::accumulator`](crate::Graph::accumulator).
@@ -29,6 +33,8 @@ struct Shared {
     /// Value after the newest committed batch.
     value: AtomicI64,
     doubts: Doubts,
+    /// Number of additions on other threads that the edition refuses. `add` cannot fail, so the next batch does.
+    refused: AtomicU64,
 }
 
 /// Additions of one attempt.
@@ -51,7 +57,8 @@ thread_local! {
 impl Accumulator {
     pub(crate) fn new(name: Arc<str>) -> Self {
         let doubts = Doubts::here().at(name.clone());
-        Accumulator { shared: Arc::new(Shared { name, doubts, pending: AtomicI64::new(0), value: AtomicI64::new(0) }) }
+        let (pending, value, refused) = Default::default();
+        Accumulator { shared: Arc::new(Shared { name, doubts, pending, value, refused }) }
     }
 
     /// Returns the name.
@@ -66,8 +73,8 @@ impl Accumulator {
         &self.shared.name
     }
 
-    /// Adds `n`, wrapping on overflow. Call this from functions of operators and outputs. On other threads it only logs
-    /// a warning, because the addition does not belong to a batch.
+    /// Adds `n`, wrapping on overflow. Call this from functions of operators and outputs. On other threads it is the doubt
+    /// `stray_addition`, because the addition does not belong to a batch.
     ///
     /// ```
     /// # use millpond::prelude::*;
@@ -86,12 +93,17 @@ impl Accumulator {
                 }
             }
             Taker::Muted => {}
-            Taker::None => self.shared.doubts.note(
-                Doubt::STRAY_ADDITION,
-                1,
-                "something was added outside of the functions of a pipeline: it belongs to no batch and is not counted",
-            ),
+            Taker::None => {
+                let raised = self.shared.doubts.raise(Doubt::STRAY_ADDITION, 1, STRAY);
+                self.shared.refused.fetch_add(raised.is_err().into(), Ordering::Relaxed);
+            }
         });
+    }
+
+    /// Raises the refused additions for the batch of this thread.
+    pub(crate) fn doubt_strays(&self) -> Result<()> {
+        let count = self.shared.refused.swap(0, Ordering::Relaxed);
+        Doubts::here().at(self.name().clone()).raise(Doubt::STRAY_ADDITION, count, STRAY)
     }
 
     /// Returns the value after the newest batch that every sink has committed.

@@ -285,7 +285,7 @@ fn add_state<'g>(
             let updates = records.filter_map(move |record| {
                 let skip = |_: &serde_json::Error| {
                     let detail = format!("the record at offset {} of its topic announces no model", record.offset);
-                    Doubts::here().at(&*label).note(Doubt::SKIPPED_MODEL, 1, detail);
+                    Doubts::here().at(&*label).note(Doubt::UNREADABLE_MODEL, 1, detail);
                 };
                 let stored: Stored = serde_json::from_slice(record.value.as_deref()?).inspect_err(skip).ok()?;
                 (*stored.model == *label).then_some(Update::Stored(stored))

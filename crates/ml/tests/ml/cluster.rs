@@ -198,23 +198,38 @@ fn ml14_every_task_gets_the_newest_announced_model() {
     assert!(error.contains("model-model-000005 is missing"), "{error}");
 }
 
-#[test]
-fn doubt_skipped_model() {
+/// Writes a record to the topic of models without the edition, with it, and with the doubt allowed.
+fn with_record(record: &str) -> [std::result::Result<(Doubt, bool), String>; 3] {
     let ways: [fn(Builder) -> Builder; 3] = [
         |builder| builder,
         |builder| builder.edition(2),
-        |builder| builder.edition(2).allow(Doubt::SKIPPED_MODEL, "model"),
+        |builder| builder.edition(2).allow(Doubt::SKIPPED_MODEL, "model").allow(Doubt::UNREADABLE_MODEL, "model"),
     ];
-    for (settings, is_allowed) in ways.into_iter().zip([false, false, true]) {
+    ways.map(|settings| {
         let (application, topic) = (Application { settings, ..Application::new() }, Topic::default());
         let deploy = Deploy::new("model", stump(1)).unwrap().through(topic.clone());
         let running = application.open("a", Box::new(move |values| scores(values, &deploy))).unwrap().start().unwrap();
-        topic.push("no model");
-        wait_until(&|| !running.doubts().is_empty());
+        topic.push(record);
+        let watched = running.clone();
+        let end = std::thread::spawn(move || watched.await_termination());
+        wait_until(&|| !running.doubts().is_empty() || end.is_finished());
+        running.stop().and(end.join().unwrap()).map_err(|error| error.to_string())?;
         let raised = running.doubts().remove(0);
-        assert_eq!((raised.doubt, raised.is_allowed), (Doubt::SKIPPED_MODEL, is_allowed));
-        running.stop().unwrap();
-    }
+        Ok((raised.doubt, raised.is_allowed))
+    })
+}
+
+#[test]
+fn doubt_skipped_model() {
+    let outcomes = with_record(r#"{"model":"model","number":0,"version":"overtaken","bytes":1}"#);
+    assert_eq!(outcomes, [false, false, true].map(|is_allowed| Ok((Doubt::SKIPPED_MODEL, is_allowed))));
+}
+
+#[test]
+fn doubt_unreadable_model() {
+    let [without, with, allowed] = with_record("no model");
+    assert_eq!([without, allowed], [false, true].map(|is_allowed| Ok((Doubt::UNREADABLE_MODEL, is_allowed))));
+    assert!(with.as_ref().is_err_and(|error| error.contains("UNREADABLE_MODEL")), "{with:?}");
 }
 
 #[test]

@@ -194,7 +194,7 @@ impl PostgresSource {
         self
     }
 
-    /// Maximum size of a transaction that stays in one batch. A larger one is divided and reported. Default: 256 MiB, at most
+    /// Maximum size of a transaction that stays in one batch. A larger one is the doubt `divided_transaction`. Default: 256 MiB, at most
     /// 16 GiB. It also limits the memory for reading ahead in the log, after an update of a primary key that omits a large value.
     pub fn transaction_limit_bytes(mut self, bytes: u64) -> Self {
         self.transaction_limit_bytes = bytes.min(16 << 30);

@@ -2,6 +2,7 @@
 
 use millpond::prelude::*;
 use millpond::{RaisedDoubt, Result};
+use millpond_postgres::PostgresSource;
 
 use crate::harness::{Way, three_ways};
 use crate::support::{Shop, open_with, until};
@@ -10,7 +11,11 @@ const ROW: &str = "INSERT INTO orders VALUES (1, 0, repeat('x', 5000))";
 
 /// Runs the pipeline until it has this many changes. Returns its doubts, and the id and version of each row.
 fn run(shop: &Shop, way: Way, changes: usize) -> Result<(Vec<RaisedDoubt>, String)> {
-    let running = open_with(way, shop.place.path(), shop.source(), shop.errors.clone()).start()?;
+    run_source(shop, shop.source(), way, changes)
+}
+
+fn run_source(shop: &Shop, source: PostgresSource, way: Way, changes: usize) -> Result<(Vec<RaisedDoubt>, String)> {
+    let running = open_with(way, shop.place.path(), source, shop.errors.clone()).start()?;
     until("the changes", || running.await_termination_for(Duration::ZERO).is_err() || shop.changes().len() >= changes);
     running.stop_gracefully()?;
     until("a free slot", || shop.of_slot("active") == "f");
@@ -57,4 +62,19 @@ fn doubt_moved_row_value() {
 fn doubt_bits_as_digits() {
     let sql = format!("{ROW}; ALTER TABLE orders DROP version, ADD version bit(4) DEFAULT '0101'");
     assert_eq!(three_ways(Doubt::BITS_AS_DIGITS, "orders:version", 1, |way| run(&Shop::with(&sql), way, 3)).0, "1=101");
+}
+
+#[test]
+fn doubt_divided_transaction() {
+    let sql = "ALTER TABLE orders ADD padding text; INSERT INTO orders SELECT generate_series(2, 6), 0, '', repeat('x', 1000000)";
+    let all = "1=0 2=0 3=0 4=0 5=0 6=0";
+    let rows = |way| {
+        let shop = after(sql);
+        run_source(&shop, shop.source().transaction_limit_bytes(1000), way, 9).inspect_err(|_| {
+            assert_eq!(shop.folded().len(), 1);
+            until("a free slot", || shop.of_slot("active") == "f");
+            assert_eq!(run(&shop, way, 9).unwrap(), (Vec::new(), all.into()));
+        })
+    };
+    assert_eq!(three_ways(Doubt::DIVIDED_TRANSACTION, "orders", 1, rows).0, all);
 }

@@ -387,9 +387,26 @@ fn doubt_decimal_quotient() {
 }
 
 #[test]
+fn the_edition_of_a_batch_context_holds_for_its_queries() {
+    let sql = "select concat(cents / 1000) from batch limit 1";
+    for (edition, expected) in [(1, "1.1000"), (2, "1")] {
+        let batch = BatchContext::builder().edition(edition).open().unwrap();
+        let sales = batch.parallelize(sales(), 1);
+        let frame = Tables::new().data_set("batch", &sales).unwrap().dataframe(sql).unwrap();
+        assert_eq!(frame.to_rdd::<String>(&batch).unwrap().collect().unwrap(), [expected]);
+        assert_eq!(sales.sql::<String>(sql).unwrap().collect().unwrap(), [expected]);
+    }
+}
+
+#[test]
 fn doubt_cut_time() {
     let computed = "select terms.signed + interval '1 day' from batch limit 1";
-    assert_eq!(in_pipeline(2, computed, "2026-03-02T02:30:00.123456Z"), [Doubt::CUT_TIME]);
+    assert_eq!(in_pipeline(1, computed, "2026-03-02T02:30:00.123456Z"), [Doubt::CUT_TIME]);
+    let run = |builder: millpond::batch::BatchBuilder| {
+        builder.edition(2).open()?.parallelize(sales(), 1).sql::<String>(computed)?.collect()
+    };
+    assert_contains(&run(BatchContext::builder()).unwrap_err().to_string(), "allow(Doubt::CUT_TIME, \"sql\")");
+    assert_eq!(run(BatchContext::builder().allow(Doubt::CUT_TIME, "sql")).unwrap(), ["2026-03-02T02:30:00.123456Z"]);
     let passed = "select terms.signed from batch limit 1";
     assert_eq!(in_pipeline(2, passed, "2026-03-01T08:00:00.123456789+05:30"), []);
 }

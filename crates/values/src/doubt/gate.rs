@@ -79,6 +79,11 @@ impl Doubts {
         HERE.with_borrow(Doubts::clone)
     }
 
+    /// Returns these if they have an edition, and otherwise those of this thread.
+    pub fn or_here(self) -> Self {
+        if self.program.edition.is_on() { self } else { Doubts::here() }
+    }
+
     /// Changes the place for which this thread works.
     pub fn enter(place: &Arc<str>) {
         HERE.with_borrow_mut(|here| here.place = place.clone());

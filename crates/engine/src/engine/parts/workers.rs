@@ -217,6 +217,7 @@ impl BatchRunner {
             doubts.keep(raised);
             self.executor.reports.begin(rules, doubts);
             caught(|| self.compute(times, elapsed_ms, inputs, empty, &outputs, listener_clock))?;
+            self.accumulators.iter().try_for_each(Accumulator::doubt_strays)?;
             store.doubt_key_types()
         };
         let ((outcome, raised), outside_tasks) =

@@ -9,6 +9,7 @@ use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant, SystemTime};
 
+use millpond_connector::doubt::Doubt;
 use millpond_connector::remedy::option;
 use millpond_connector::source::OwnedRecord;
 use millpond_connector::{Error, Result};
@@ -305,11 +306,10 @@ impl Capture<'_> {
             return Ok(());
         }
         if transaction.bytes > limit && !std::mem::replace(&mut transaction.is_divided, true) {
-            self.handle.report_error(format_args!(
-                "the transaction at {} exceeds {way_out}, and is divided among batches",
-                transaction.commit,
-                way_out = option("transaction_limit_bytes", limit)
-            ));
+            let setting = option("transaction_limit_bytes", limit);
+            let what = format!("the transaction at {} exceeds {setting}", transaction.commit);
+            self.handle.doubts().raise(Doubt::DIVIDED_TRANSACTION, 1, &what)?;
+            self.handle.report_error(format_args!("{what}, and is divided among batches"));
         }
         self.group.store(transaction.is_divided)
     }

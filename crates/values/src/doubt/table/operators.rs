@@ -67,7 +67,7 @@ doubts! {
     WRONG_CLOCK "wrong_clock": Shown,
         "Records that are far ahead do not advance the watermark.",
         both: "Check the clock of their producer, or raise `at_most_ahead`.";
-    STRAY_ADDITION "stray_addition": Shown,
+    STRAY_ADDITION "stray_addition": Stops,
         "An accumulator ignores what is added outside a batch.",
         rust: "Add in a function of the pipeline.";
     PARTIAL_RESULTS "partial_results": RefusesStart,
@@ -128,8 +128,11 @@ doubts! {
     SHORT_ROW "short_row": FailsRecord,
         "`Trees` scores a row that has fewer values than the model has features, as if the last ones were missing.",
         rust: "Make the row with `row`, or pass NaN for each missing value.";
+    UNREADABLE_MODEL "unreadable_model": FailsRecord,
+        "A record in a topic of models announces no model, and is skipped.",
+        both: "Deploy with `replace`, and let nothing else write to that topic.";
     SKIPPED_MODEL "skipped_model": Shown,
-        "A record in a topic of models is unreadable or overtaken, and is skipped.",
+        "A model is skipped, because one that was deployed after it has arrived first.",
         both: "Check which version is in use.";
     KEPT_OUTLIER "kept_outlier": SafeDefault("skips outliers"),
         "An extreme value spoils the scale of a `Regression`.",

@@ -44,6 +44,9 @@ doubts! {
     CHILD_TABLES "child_tables": Stops,
         "`PostgresSource` leaves out the rows of tables that inherit from its table.",
         both: "Write `ONLY` before its name, and capture each child as a table of its own.";
+    DIVIDED_TRANSACTION "divided_transaction": Stops,
+        "A large transaction of Postgres is divided among batches, so results can show a part of it.",
+        both: "Raise `transaction_limit_bytes`.";
     MOVED_ROW_VALUE "moved_row_value": Stops,
         "After an update of a primary key, a large value comes from the Postgres table, and can be newer than the update.",
         both: "Set `REPLICA IDENTITY FULL` for later updates, or use `skip_columns`.";

@@ -22,7 +22,7 @@ doubts! {
     CUT_DECIMAL "cut_decimal": Stops,
         "A column of Parquet, Delta or Iceberg cuts off the digits of a decimal beyond its scale, or one of Postgres rounds them.",
         both: "Round the values, or give the column a larger scale.";
-    CUT_TIME "cut_time": Shown,
+    CUT_TIME "cut_time": Stops,
         "SQL computes with a time or a duration, and cuts off what is finer than a microsecond.",
         rust: "Round the values to microseconds before the query.";
     DECIMAL_QUOTIENT "decimal_quotient": SafeDefault("divides as integers"),
