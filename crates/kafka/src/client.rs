@@ -311,7 +311,7 @@ pub(crate) fn wait_for_cluster(
 ) -> Result<String> {
     let reports = client.context();
     let deadline = after(limit);
-    let (mut warned, mut next_probe) = (false, Instant::now());
+    let mut next_probe = Instant::now();
     loop {
         let left = deadline.saturating_duration_since(Instant::now());
         let result = native::describe_cluster(client, left.clamp(Duration::from_millis(100), CONNECT_STEP));
@@ -323,8 +323,8 @@ pub(crate) fn wait_for_cluster(
             }
             Err(error) => error,
         };
-        let mut refusal = reports.refusal();
-        if refusal.is_none() && Instant::now() >= next_probe {
+        let (mut refusal, probes) = (reports.refusal(), Instant::now() >= next_probe);
+        if refusal.is_none() && probes {
             (refusal, next_probe) = (reports.wrong_protocol(brokers), after(PROBE_EVERY));
         }
         if let Some(reason) = refusal {
@@ -342,7 +342,7 @@ pub(crate) fn wait_for_cluster(
             let what = format!("{}: no Kafka broker of {brokers} answered within {limit:?}{reason}", reports.of());
             return Err(Error::new(ErrorKind::Retry, what).with_source(error));
         }
-        if !std::mem::replace(&mut warned, true) {
+        if probes {
             tracing::warn!(
                 of = reports.of(),
                 brokers,

@@ -2,7 +2,7 @@
 //! after a crash.
 
 use std::sync::mpsc;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use millpond_connector::log::BlockLog;
 use millpond_connector::source::BlockId;
@@ -37,7 +37,7 @@ pub(crate) fn log_run(
     mut discard: impl FnMut(BlockId),
 ) -> Result<Vec<(BlockId, Messages)>> {
     let mut logged = Vec::new();
-    let mut warned = false;
+    let mut report_at = Instant::now();
     while !parts.is_empty() {
         // Submitted together, so that they share a sync.
         let (send, results) = mpsc::channel();
@@ -77,7 +77,8 @@ pub(crate) fn log_run(
         if error.kind() != ErrorKind::Retry {
             return Err(error.context(format!("cannot log the records received from {}/{}", key.0, key.1)));
         }
-        if !std::mem::replace(&mut warned, true) {
+        if Instant::now() >= report_at {
+            report_at = Instant::now() + super::fetcher::REPORT_EVERY;
             report(error);
         }
         if !go_on() {

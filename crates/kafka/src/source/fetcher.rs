@@ -46,7 +46,7 @@ const STRETCH_LIMIT: u32 = 4;
 /// Pause while a replay runs.
 const REPLAY_WAIT: Duration = Duration::from_millis(5);
 /// Minimum interval between reports of the same client error.
-const REPORT_EVERY: Duration = Duration::from_secs(30);
+pub(super) const REPORT_EVERY: Duration = Duration::from_secs(30);
 
 /// Ends the wait for messages, once there are consumers.
 pub(super) type Waker = Arc<Mutex<Option<SyncSender<()>>>>;
@@ -131,7 +131,6 @@ pub(super) struct Watched {
     /// End of the partition, if everything before it has been received.
     pub(super) at_end: Option<i64>,
     pub(super) held_back_since: Option<Instant>,
-    pub(super) warned: bool,
 }
 
 pub(super) struct WatchedTopic {

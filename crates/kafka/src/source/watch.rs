@@ -255,7 +255,7 @@ impl Fetcher {
     /// Checks for partitions held back by an open transaction (H7), and for those that have not reached their starting
     /// offset.
     fn look_at_ends(&mut self, now: Instant) -> Result<()> {
-        let mut held_back = 0;
+        let (mut held_back, mut blocked) = (0, None);
         for (key, watched) in &mut self.partitions {
             let cached = self.consumers.high_watermark(key);
             // Before the first response, the end that the start has asked for stays valid. Missed batches wait for the
@@ -267,23 +267,23 @@ impl Fetcher {
             match watched.at_end.filter(|at| watched.assigned && end > *at) {
                 // Records have arrived after the end that was reached, so the partition is not held back.
                 Some(at) if self.task.shared.queues().partitions.get(key).is_some_and(|queue| queue.fetched > at) => {
-                    (watched.held_back_since, watched.warned) = (None, false);
+                    watched.held_back_since = None;
                 }
                 Some(at) => {
                     let since = *watched.held_back_since.get_or_insert(now);
                     held_back += u64::from(now > since);
-                    if now - since >= HELD_BACK_WARNING && !std::mem::replace(&mut watched.warned, true) {
-                        tracing::warn!(
-                            source = self.task.name,
-                            "{}: a transaction that another producer left open blocks readers at offset {at}; {} \
-                             offsets are waiting behind it",
-                            partition_name(&key.0, key.1),
-                            end - at
-                        );
+                    if now - since >= HELD_BACK_WARNING {
+                        blocked.get_or_insert_with(|| (partition_name(&key.0, key.1), at, end - at));
                     }
                 }
-                None => (watched.held_back_since, watched.warned) = (None, false),
+                None => watched.held_back_since = None,
             }
+        }
+        if let Some((partition, at, waiting)) = blocked {
+            let what = format!(
+                "{partition}: a transaction that another producer left open blocks readers at offset {at}; {waiting} offsets are waiting behind it"
+            );
+            self.report("held back", Error::new(ErrorKind::Retry, what));
         }
         self.task.metrics.held_back_partitions.store(held_back, Ordering::Relaxed);
 
