@@ -268,3 +268,23 @@ def test_a_move_that_would_leave_pushes_behind_is_refused(site, before):
     with app.start() as running:
         words.push_blocking("a")
         assert site.results(running, 2) == [["a", 1], ["a", 2]]
+
+
+def test_a_foreign_partitioner_is_refused_while_the_old_application_can_still_run(site):
+    def run(tasks, partitioner, rounds, total):
+        producer = Producer({"bootstrap.servers": site.brokers, "partitioner": partitioner})
+        for key in list(range(30)) * rounds:
+            producer.produce(site.input, "", str(key))
+        assert producer.flush(60) == 0
+        app = site.app(tasks, suffix="-by2" * (tasks - 1))
+        if tasks > 1:
+            app.rescale_from(site.name, site.cluster(1))
+        site.write(app.source("topic", site.source().co_partitioned()).reduce_state("counts", mp.count))
+        with app.start() as running:
+            site.until(running, lambda counts: dict(counts) == {str(key): total for key in range(30)})
+
+    run(1, "consistent_random", 1, 1)
+    with pytest.raises(mp.ConfigurationError, match="does not partition by murmur2.*partitioner=murmur2_random"):
+        run(2, "consistent_random", 1, 2)
+    run(1, "murmur2_random", 16, 18)
+    run(2, "murmur2_random", 1, 19)

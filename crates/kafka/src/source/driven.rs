@@ -11,7 +11,6 @@ use millpond_connector::source::{
 };
 use millpond_connector::{BatchTime, Error, ErrorKind, Result};
 
-use super::discovery::Discovery;
 use super::options::Subscription;
 use super::partition::{Content, Partition};
 use super::prefetch::Prefetched;
@@ -69,7 +68,7 @@ impl<D: Decode> Source for KafkaSource<D> {
     fn inherit(&self, former: FormerPositions<'_>) -> Result<Vec<PartitionPosition>> {
         let has_whole_topics = !matches!(self.options.subscription, Subscription::Assigned(_));
         if let Some(task) = self.options.task.as_ref().filter(|_| self.options.is_co_partitioned && has_whole_topics) {
-            keyed::check_former(former, &Discovery::new(&self.options)?, task)?;
+            keyed::check_former(former, &self.options, task)?;
         }
         by_partition(former, &|partition| self.reads(partition))
     }

@@ -14,8 +14,14 @@ use millpond_connector::{BoxError, Error, Result};
 
 use super::KafkaSource;
 use super::discovery::Discovery;
+use super::options::Options;
+use super::scan::Scan;
 use crate::native::TopicInfo;
-use crate::position::decode_all;
+use crate::position::{Position, decode_all};
+
+/// How much of a topic a rescale reads to check its producers.
+const SAMPLED_PARTITIONS: usize = 16;
+const SAMPLED_OFFSETS: i64 = 16;
 
 /// Pairs what another decoder returns with the record's key. [`KafkaSource::co_partitioned`] creates it.
 #[derive(Debug)]
@@ -79,14 +85,47 @@ pub(super) fn check_topic(topic: &TopicInfo, task: &Task) -> Result<()> {
 }
 
 /// The same for the topics that former tasks have read.
-pub(super) fn check_former(former: FormerPositions<'_>, discovery: &Discovery, task: &Task) -> Result<()> {
-    let mut counts = BTreeMap::<String, usize>::new();
+pub(super) fn check_former(former: FormerPositions<'_>, options: &Options, task: &Task) -> Result<()> {
+    let (discovery, mut topics) = (Discovery::new(options)?, BTreeMap::<String, BTreeMap<i32, Position>>::new());
     for (_, positions) in former {
-        decode_all(positions)?.into_iter().for_each(|(topic, ..)| *counts.entry(topic).or_default() += 1);
+        for (topic, partition, position) in decode_all(positions)? {
+            topics.entry(topic).or_default().insert(partition, position);
+        }
     }
-    counts.retain(|topic, _| discovery.reads(topic, 0));
-    let checked = counts.iter().try_for_each(|(topic, partitions)| check_count(topic, *partitions, task.count));
-    checked.map_err(|error| error.context("by the old application's last run, so run it again after adding partitions"))
+    // A key that was right for a multiple of the new tasks is right for them too.
+    let is_proven = former.iter().all(|(old, _)| old.count.is_multiple_of(task.count));
+    for (topic, positions) in topics.iter().filter(|(topic, _)| discovery.reads(topic, 0)) {
+        check_count(topic, positions.len(), task.count).map_err(|error| {
+            error.context("by the old application's last run, so run it again after adding partitions")
+        })?;
+        if !is_proven {
+            check_partitioner(topic, positions, options, task)?;
+        }
+    }
+    Ok(())
+}
+
+/// Refuses a topic if murmur2 cannot have placed the records that were read last, with any number of partitions that it has had.
+fn check_partitioner(topic: &str, positions: &BTreeMap<i32, Position>, options: &Options, task: &Task) -> Result<()> {
+    let used = positions.iter().rev().filter(|(_, position)| position.next > 0);
+    let sample = BTreeMap::from_iter(
+        used.take(SAMPLED_PARTITIONS).map(|(partition, at)| (*partition, at.next - SAMPLED_OFFSETS..at.next)),
+    );
+    let (scan, mut foreign) = (Scan { options, name: topic, group: &task.id(), goes_on: &|| true }, None);
+    scan.read(topic, &|partition| sample.get(&partition).cloned(), &mut |record| {
+        let (key, partition) = (record.key().unwrap_or_default(), record.partition().unsigned_abs());
+        let fits = |count| task_of_record_key(key, count) == partition;
+        if misplaced(record, task.count).is_some() && !(partition + 1..=positions.len() as u32).any(fits) {
+            foreign = Some((partition, record.offset()));
+        }
+    })?;
+    foreign.map_or(Ok(()), |(partition, offset)| {
+        Err(Error::configuration(format!(
+            "topic {topic}, partition {partition}, offset {offset}: its producer does not partition by murmur2, which co_partitioned() needs \
+             with several tasks. Use a shuffle instead. Or correct the producer, for librdkafka with partitioner=murmur2_random, and let the \
+             old application read {SAMPLED_OFFSETS} more records of each partition"
+        )))
+    })
 }
 
 fn check_count(name: &str, partitions: usize, tasks: u32) -> Result<()> {
