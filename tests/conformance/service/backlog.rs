@@ -90,3 +90,15 @@ fn limits_windows_and_whatever_sees_each_batch_keep_the_interval() {
         assert!(app.out.lock().batches.iter().all(|ms| ms % 1000 == 0), "{case}");
     }
 }
+
+#[test]
+fn pushes_that_fill_the_memory_do_not_wait_for_the_clock() {
+    let (app, (pusher, pushes)) = (App::new(), channel::<String>());
+    let builder = app.builder().batch_interval(minutes(60)).memory(mebibytes(32));
+    let running = start(builder, |graph| app.sink(graph.source("in", pushes).map(|text| text.len()))).unwrap();
+    let pushing = std::thread::spawn(move || (0..100).try_for_each(|_| pusher.push_blocking("x".repeat(400_000))));
+    until("all pushes", || pushing.is_finished());
+    pushing.join().unwrap().unwrap();
+    running.stop_gracefully().unwrap();
+    assert_eq!(app.output::<u64>(100).len(), 100);
+}

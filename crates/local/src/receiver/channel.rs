@@ -414,6 +414,10 @@ impl<T: Send + 'static> Source for ChannelSource<T> {
         true
     }
 
+    fn is_behind(&self) -> bool {
+        self.intake.is_behind()
+    }
+
     fn has_pending(&self) -> bool {
         self.intake.has_pending()
     }

@@ -237,6 +237,10 @@ impl Intake {
         self.lock().has_pending()
     }
 
+    pub(crate) fn is_behind(&self) -> bool {
+        self.lock().is_behind()
+    }
+
     /// Returns the number of records in the log that no batch has taken.
     pub(crate) fn waiting_records(&self) -> u64 {
         self.lock().waiting_records()

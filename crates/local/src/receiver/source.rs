@@ -98,6 +98,10 @@ impl<R: Receiver, T: Send + 'static> Source for ReceiverSource<R, T> {
         true
     }
 
+    fn is_behind(&self) -> bool {
+        self.intake.is_behind()
+    }
+
     fn has_pending(&self) -> bool {
         self.intake.has_pending()
     }

@@ -41,6 +41,8 @@ pub(crate) struct Tracker {
     started: BatchTime,
     /// The newest block that waited at the first call of `is_loaded`.
     pub(super) load_end: Option<BlockId>,
+    /// The newest plan has left blocks behind.
+    pub(super) is_cut: bool,
 }
 
 impl Tracker {
@@ -119,6 +121,7 @@ impl Tracker {
             partition_bytes += block.bytes;
             self.positions.pass(&block.position)?;
         }
+        self.is_cut = self.is_waiting();
         plan.read = if partitions.is_empty() { Vec::new() } else { encode(&partitions) };
         plan.positions = self.positions.to_plan();
         self.planned.keep(request.time, &plan);

@@ -50,4 +50,9 @@ impl State {
     pub(in crate::receiver) fn has_pending(&self) -> bool {
         self.tracker.is_waiting() || self.has_unlogged()
     }
+
+    /// Returns whether the size of a batch or the budget holds records back.
+    pub(in crate::receiver) fn is_behind(&self) -> bool {
+        self.tracker.is_waiting() && (self.tracker.is_cut || self.blocked)
+    }
 }
