@@ -16,6 +16,7 @@ use crate::support::LIMIT;
 pub(crate) struct Objects {
     pub(crate) files: MemoryFiles,
     pub(crate) is_away: Arc<AtomicBool>,
+    pub(crate) denies_deletes: Arc<AtomicBool>,
     /// Makes the next read send its path, and wait until that object is deleted.
     pub(crate) slow_read: Arc<Mutex<Option<mpsc::Sender<PathBuf>>>>,
 }
@@ -60,6 +61,9 @@ impl FileStore for Objects {
 
     fn delete(&self, path: &Path) -> Result<()> {
         self.check()?;
+        if self.denies_deletes.load(Ordering::Relaxed) {
+            return Err(Error::configuration("access denied"));
+        }
         self.files.delete(path)
     }
 }

@@ -18,13 +18,14 @@ struct Application {
     bench: Bench,
     storage: ClusterStorage,
     clicks: Clicks,
+    edition: u32,
 }
 
 impl Application {
     fn new(followers: usize) -> Self {
         let mut storage = ClusterStorage::new(MemoryTasks::new(), MemoryFiles::new());
         (storage.count, storage.member.followers) = (2, followers);
-        Application { bench: Bench::new(), storage, clicks: Clicks::of(["a".into()]) }
+        Application { bench: Bench::new(), storage, clicks: Clicks::of(["a".into()]), edition: 1 }
     }
 
     fn start(
@@ -45,11 +46,12 @@ impl Application {
         let builder = StreamingContext::builder("pay").directory(self.bench.directory.path().join(machine));
         let builder =
             builder.batch_interval(milliseconds(50)).threads(1).partitions(2).state_backend(StateBackend::Memory);
-        let context = builder.checkpoint_interval(minutes(60)).cluster(storage).open(move |graph| {
-            let clicks = clicks.clone();
-            pipeline(graph.source("in", PartitionedSource::new("clicks", move || Ok(clicks.clone())).json()), &out);
-            Ok(())
-        });
+        let context =
+            builder.edition(self.edition).checkpoint_interval(minutes(60)).cluster(storage).open(move |graph| {
+                let clicks = clicks.clone();
+                pipeline(graph.source("in", PartitionedSource::new("clicks", move || Ok(clicks.clone())).json()), &out);
+                Ok(())
+            });
         runtime().block_on(context.unwrap().start_async()).unwrap()
     }
 
@@ -181,7 +183,29 @@ fn tasks_wait_through_an_outage_and_serve_their_state_and_each_console_says_so()
 }
 
 #[test]
-fn the_status_names_the_error_of_a_source_and_of_an_upload() {
+fn in_the_edition_a_task_with_followers_waits_through_an_outage_too() {
+    let (app, server) = (Application { edition: 2, ..Application::new(1) }, Server::default());
+    let of_sink = server.clone();
+    let running = app.start_with(ClusterStorage { count: 1, ..app.storage.clone() }, "only", move |pairs, out| {
+        sums(pairs).served().sink("out", Store(out.sink(), of_sink.clone()));
+    });
+    let state = running.state::<u64, u64>("sums").unwrap();
+    app.clicks.add("a", (1, 1));
+    until("the first sum", || state.get(&1).is_ok_and(|sum| sum == Some(1)));
+    let task = running.tasks().remove(&0).unwrap();
+    server.set_down(true);
+    let before = server.requests().len();
+    app.clicks.add("a", (1, 2));
+    until("more attempts than a failure gets", || server.requests().len() >= before + 6);
+    assert!(!task.await_termination_for(Duration::ZERO).unwrap());
+    assert_eq!(state.get(&1).unwrap(), Some(1));
+    server.set_down(false);
+    until("the second sum", || state.get(&1).unwrap() == Some(3));
+    running.stop().unwrap();
+}
+
+#[test]
+fn the_status_names_the_error_of_a_source_an_upload_and_a_deletion() {
     let (place, input, uploads) = (tempfile::tempdir().unwrap(), Objects::default(), Objects::default());
     let builder = StreamingContext::builder("pay").directory(place.path()).batch_interval(milliseconds(50));
     let builder = builder.checkpoint_interval(milliseconds(100)).state_backend(StateBackend::Memory);
@@ -197,6 +221,10 @@ fn the_status_names_the_error_of_a_source_and_of_an_upload() {
     until("the upload", || says("for the upload of a checkpoint") && says("the object store is away"));
     until("the metric", || !running.prometheus().contains("millpond_outage_seconds{application=\"pay\"} 0\n"));
     uploads.is_away.store(false, Ordering::Relaxed);
+    until("its end", || running.status().tasks[0].trouble.is_none());
+    uploads.denies_deletes.store(true, Ordering::Relaxed);
+    until("the deletion", || says("for the deletion of old checkpoints") && says("access denied"));
+    uploads.denies_deletes.store(false, Ordering::Relaxed);
     until("its end", || running.status().tasks[0].trouble.is_none());
     input.is_away.store(true, Ordering::Relaxed);
     until("the source", || says("Task 0 has an error in source `in`: the object store is away"));

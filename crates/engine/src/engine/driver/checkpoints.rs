@@ -8,6 +8,7 @@ use super::Driver;
 use crate::engine::base::machine::Event;
 use crate::engine::base::manifest::Manifest;
 use crate::engine::parts::checkpoint_writer::Written;
+use crate::engine::parts::status::Upkeep;
 use crate::engine::stored::directory::publish;
 use crate::engine::task::control::Goal;
 use crate::engine::task::role;
@@ -67,7 +68,7 @@ impl Driver {
                     self.reporting.checkpointed(CheckpointInfo { batch, took, bytes: written.bytes });
                     // In the middle of a replay, the state may be that of a program which will be refused.
                     let is_compared = self.outputs.replayed(batch) == batch;
-                    let is_wanted = self.machine.has_news() || self.reporting.status.read().unsaved.is_some();
+                    let is_wanted = self.machine.has_news() || !self.reporting.status.read().upkeep.is_empty();
                     // The last upload would wait for one with a low priority.
                     if !self.clock.is_stopping()
                         && self.alone.as_mut().is_none_or(|alone| is_compared && alone.wants_upload(is_wanted))
@@ -75,10 +76,9 @@ impl Driver {
                         self.tell_role(role::Event::Checkpointed);
                     }
                 }
-                if let Err(error) = self.checkpointed(batch) {
-                    // The checkpoint is valid; only disk space was not freed.
-                    tracing::warn!(%error, "the log could not be cleaned after a checkpoint");
-                }
+                // After a failure the checkpoint is valid; only disk space was not freed.
+                let cleaned = self.checkpointed(batch);
+                self.reporting.upkept(Upkeep::CleanLog, cleaned.as_ref().err(), self.clock.now_ms());
                 self.settle_orders(self.machine.committed);
                 Event::Written { batch }
             }

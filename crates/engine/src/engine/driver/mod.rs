@@ -41,6 +41,7 @@ use crate::engine::parts::program_state::ProgramState;
 use crate::engine::parts::questions::Questions;
 use crate::engine::parts::reporting::Reporting;
 use crate::engine::parts::samples::Samples;
+use crate::engine::parts::status::Upkeep;
 use crate::engine::parts::turns::Turn;
 use crate::engine::stored::checkpoints::Uploaded;
 use crate::engine::stored::journal::Journal;
@@ -328,12 +329,13 @@ impl Driver {
                 self.followed(record).map_err(Some)?;
                 None
             }
+            Message::Cleaned(outcome) => {
+                self.reporting.upkept(Upkeep::CleanStore, outcome.as_ref().err(), self.clock.now_ms());
+                None
+            }
             Message::Uploaded(outcome) => {
-                self.reporting.uploaded(outcome.as_ref().err(), self.clock.now_ms());
-                let uploaded = outcome.unwrap_or_else(|error| {
-                    tracing::warn!(%error, "a checkpoint could not be uploaded; the next one is tried when it is due");
-                    None
-                });
+                self.reporting.upkept(Upkeep::Upload, outcome.as_ref().err(), self.clock.now_ms());
+                let uploaded = outcome.unwrap_or_default();
                 if let Some(Uploaded { batch, bytes, took, .. }) = uploaded {
                     tracing::info!(%batch, bytes, ?took, "checkpoint uploaded");
                     self.reporting.observer.metrics().uploaded(batch, took);

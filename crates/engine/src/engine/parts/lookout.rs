@@ -47,7 +47,7 @@ impl StatusSnapshot {
         if waits.is_empty() {
             let services =
                 self.outages.iter().map(|(name, since_ms)| (format!("the service that `{name}` calls"), *since_ms));
-            waits.extend(services.chain(self.unsaved.clone()));
+            waits.extend(services.chain(self.upkeep.values().cloned()));
         }
         waits
     }
@@ -65,7 +65,7 @@ impl StatusSnapshot {
 
     /// Returns since when a server or space on a disk has been away.
     pub(crate) fn away_since_ms(&self) -> Option<u64> {
-        self.away.iter().chain(&self.unsaved).map(|(_, since_ms)| *since_ms).min()
+        self.away.iter().chain(self.upkeep.values()).map(|(_, since_ms)| *since_ms).min()
     }
 
     /// Returns what holds up a stop, as the end of a sentence.

@@ -41,6 +41,8 @@ pub(crate) enum Message {
     },
     /// A checkpoint was uploaded; `None` if there was no newer one.
     Uploaded(Result<Option<Uploaded>>),
+    /// What no uploaded checkpoint needs was deleted.
+    Cleaned(Result<()>),
     /// The owner of the task has committed a record; `None` when the follower first reaches the end of the task log.
     Followed(Result<Option<TaskRecord>>),
     /// A thread of the engine has panicked, so its work will never finish.

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use super::observe::Observer;
-use super::status::{ContextState, Status};
+use super::status::{ContextState, Status, Upkeep};
 use crate::engine::base::machine::Machine;
 use crate::engine::stored::history::{Entry, History};
 use crate::engine::stored::status_file::{Note, Noted};
@@ -129,11 +129,19 @@ impl Reporting {
         });
     }
 
-    /// Reports how the upload of a checkpoint has ended.
-    pub(crate) fn uploaded(&self, failure: Option<&Error>, now_ms: u64) {
+    /// Reports how some work after a checkpoint has ended. A failure is shown until that work succeeds.
+    pub(crate) fn upkept(&self, work: Upkeep, failure: Option<&Error>, now_ms: u64) {
+        let what = match work {
+            Upkeep::Upload => "the upload of a checkpoint",
+            Upkeep::CleanStore => "the deletion of old checkpoints and plans",
+            Upkeep::CleanLog => "the deletion of old files of the log",
+        };
+        if let Some(error) = failure {
+            tracing::warn!(%error, "{what} has failed, and is tried again after the next checkpoint");
+        }
         self.status.update(|shown| {
-            let since_ms = shown.unsaved.as_ref().map_or(now_ms, |(_, since_ms)| *since_ms);
-            shown.unsaved = failure.map(|error| (format!("the upload of a checkpoint: {error}"), since_ms));
+            let since_ms = shown.upkeep.remove(&work).map_or(now_ms, |(_, since_ms)| since_ms);
+            shown.upkeep.extend(failure.map(|error| (work, (format!("{what}: {error}"), since_ms))));
         });
     }
 

@@ -77,8 +77,8 @@ pub(crate) struct StatusSnapshot {
     pub(crate) stuck: Option<(String, u64)>,
     /// The server or the space on a disk that is away, and since when.
     pub(crate) away: Option<(String, u64)>,
-    /// Why checkpoints do not reach their store, and since when.
-    pub(crate) unsaved: Option<(String, u64)>,
+    /// What fails without holding up the batches: why, and since when.
+    pub(crate) upkeep: BTreeMap<Upkeep, (String, u64)>,
     /// The newest error that a source has reported, with its name.
     pub(crate) source_error: Option<(String, Instant)>,
     /// The batch that has to be computed later, what has said so, and since when.
@@ -162,7 +162,7 @@ impl Default for StatusSnapshot {
             sink_at_work: AtWork::default(),
             source_at_work: AtWork::default(),
             away: None,
-            unsaved: None,
+            upkeep: BTreeMap::new(),
             source_error: None,
             signals: Arc::default(),
             overdue: Duration::MAX,
@@ -253,4 +253,12 @@ impl StatusSnapshot {
     pub(crate) fn error(&self) -> Option<Error> {
         self.failure.as_ref().map(|(kind, text)| Error::new(*kind, text.clone()))
     }
+}
+
+/// Work that follows a checkpoint.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum Upkeep {
+    Upload,
+    CleanStore,
+    CleanLog,
 }

@@ -145,11 +145,7 @@ impl Uploader {
                 let _ =
                     done.send(self.upload().map(|_| self.stored.iter().map(|stored| stored.name.clone()).collect()));
             }
-            Job::Retain(names) => {
-                if let Err(error) = self.retain(&names) {
-                    tracing::warn!(%error, "old checkpoints or plans could not be deleted; it is tried again");
-                }
-            }
+            Job::Retain(names) => reporter.send(Message::Cleaned(self.retain(&names))),
             Job::Inherit { checkpoints, runs } => (self.unread, self.earlier_runs) = (checkpoints, runs),
         }
     }
