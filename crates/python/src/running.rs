@@ -35,6 +35,11 @@ impl Running {
         }
     }
 
+    #[cfg(feature = "sql")]
+    pub(crate) fn kind(&self) -> &Kind {
+        &self.0
+    }
+
     pub(crate) fn one(&self) -> Result<&millpond::Running> {
         match &*self.0 {
             Kind::One(running) => Ok(running),

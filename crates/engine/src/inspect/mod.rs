@@ -27,6 +27,7 @@ pub use report::{
 };
 pub use savepoint::{Savepoint, savepoint};
 pub use state::{SavedEntry, SavedOperator, SavedState, StoredValue, read_state};
+pub(crate) use state::{saved_state, scratch_directory};
 pub use verify::{Verification, verify};
 
 use crate::engine::stored::status_file;

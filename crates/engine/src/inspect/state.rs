@@ -103,6 +103,13 @@ pub struct SavedOperator {
 }
 
 impl SavedState {
+    /// Leaves out some operators, with all their tables.
+    pub(crate) fn omit(&mut self, is_omitted: &dyn Fn(&str) -> bool) {
+        for tables in [&mut self.operators, &mut self.panes, &mut self.collections] {
+            tables.retain(|table| !is_omitted(owner_of(&table.name)));
+        }
+    }
+
     /// Returns the batch whose final state this is.
     ///
     /// ```
@@ -358,17 +365,24 @@ impl SavedState {
 /// Fails like [`inspect`](super::inspect). Returns [`Restore`](ErrorKind::Restore) if there is no usable checkpoint.
 pub fn read_state(directory: &Path) -> Result<SavedState> {
     let place = Place::find(directory)?;
-    // Only needed for opening. A command that is interrupted later leaves nothing behind.
-    let scratch =
-        tempfile::Builder::new().prefix("millpond-state-").permissions(Permissions::from_mode(PRIVATE)).tempdir();
-    let scratch = scratch
-        .map_err(|error| Error::new(ErrorKind::Retry, "cannot create a temporary directory").with_source(error))?;
+    let scratch = scratch_directory()?;
     let (snapshot, reader) = place
         .read_newest(|snapshot| StateReader::open(snapshot, &scratch.path().join(snapshot.batch().to_string())))?;
-    let operators = operators(&snapshot.manifest().operators);
+    Ok(saved_state(snapshot.manifest(), reader))
+}
+
+/// Returns a directory that is only needed for opening a checkpoint. A command that is interrupted later leaves nothing behind.
+pub(crate) fn scratch_directory() -> Result<tempfile::TempDir> {
+    let scratch =
+        tempfile::Builder::new().prefix("millpond-state-").permissions(Permissions::from_mode(PRIVATE)).tempdir();
+    scratch.map_err(|error| Error::new(ErrorKind::Retry, "cannot create a temporary directory").with_source(error))
+}
+
+pub(crate) fn saved_state(stored: &millpond_state::Manifest, reader: StateReader) -> SavedState {
+    let operators = operators(&stored.operators);
     let tables = |is_wanted: &dyn Fn(&OperatorRecord) -> bool| {
         let is_hidden = |table: &str| operators.iter().any(|keys| keys.name == owner_of(table) && keys.hidden);
-        let wanted = snapshot.manifest().operators.iter().filter(|record| is_wanted(record));
+        let wanted = stored.operators.iter().filter(|record| is_wanted(record));
         wanted.map(|record| SavedOperator { hidden: is_hidden(&record.name), ..saved(record) }).collect()
     };
     let panes = tables(&|record| record.name.ends_with(PANES));
@@ -376,17 +390,9 @@ pub fn read_state(directory: &Path) -> Result<SavedState> {
     let merges = |record: &&OperatorRecord| {
         saved(record).key_type.as_deref() == Some("decimal") && !record.has_exact_decimals(&codec::KeyCodec::of::<()>())
     };
-    let merging = snapshot.manifest().operators.iter().filter(merges).map(|record| record.name.clone()).collect();
-    let fingerprint = Manifest::decode(snapshot.meta()).ok().map(|manifest| manifest.fingerprint);
-    Ok(SavedState {
-        reader,
-        batch: BatchTime::from_ms(snapshot.batch()),
-        operators,
-        panes,
-        collections,
-        merging,
-        fingerprint,
-    })
+    let merging = stored.operators.iter().filter(merges).map(|record| record.name.clone()).collect();
+    let fingerprint = Manifest::decode(&stored.meta).ok().map(|manifest| manifest.fingerprint);
+    SavedState { reader, batch: BatchTime::from_ms(stored.batch), operators, panes, collections, merging, fingerprint }
 }
 
 fn is_collection(table: &str) -> bool {

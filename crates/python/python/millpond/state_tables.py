@@ -18,6 +18,8 @@ class StateTables:
     """The state in a directory or a savepoint as tables: one for each operator with state that is not `hidden`.
 
     Each query reads the newest checkpoint, and changes nothing. The application may be running, also in another process.
+    A running application can stand in place of its directory. In a cluster, the tables then have the rows of all tasks, each as of its
+    own newest checkpoint.
 
     `attach` names further directories, whose tables are `name.operator`. `memory_limit_bytes` is for the groups, joins and sorts of
     one query. Default: 512 MiB.
@@ -25,7 +27,7 @@ class StateTables:
 
     def __init__(
         self,
-        directory: Path,
+        directory: Path | Running,
         *,
         attach: Mapping[str, Path] | None = None,
         timeout: Duration = 60,
@@ -37,7 +39,8 @@ class StateTables:
             "timeout": milliseconds(timeout, "timeout"),
             "memory_limit_bytes": positive("memory_limit_bytes", memory_limit_bytes),
         }
-        self._native = _millpond.StateTables({"directory": directory, "attach": list((attach or {}).items()), **limits})
+        place: dict[str, Any] = {"running": directory._native} if isinstance(directory, Running) else {"directory": directory}
+        self._native = _millpond.StateTables({**place, "attach": list((attach or {}).items()), **limits})
 
     @overload
     def query(self, query: str, *parameters: object, row_type: type[T]) -> list[T]: ...

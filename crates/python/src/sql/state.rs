@@ -17,11 +17,12 @@ use crate::arguments::Arguments;
 use crate::columns::program;
 use crate::convert;
 use crate::function::{Function, detached, raised};
-use crate::running::Running;
+use crate::gil::DroppedDetached;
+use crate::running::{Kind, Running};
 
 #[pyclass(frozen, module = "millpond._millpond")]
 pub(crate) struct StateTables {
-    tables: millpond_sql::StateTables,
+    tables: DroppedDetached<millpond_sql::StateTables>,
     is_cancelled: Arc<AtomicBool>,
 }
 
@@ -31,13 +32,13 @@ impl StateTables {
     fn new(arguments: Bound<'_, PyDict>) -> PyResult<Self> {
         let py = arguments.py();
         let tables = open(&Arguments(arguments)).map_err(|error| raised(py, &error))?;
-        Ok(StateTables { tables, is_cancelled: Arc::default() })
+        Ok(StateTables { tables: DroppedDetached::new(tables), is_cancelled: Arc::default() })
     }
 
     /// Returns the same tables, whose queries `cancel` ends.
     fn cancellable(&self) -> Self {
         let is_cancelled = Arc::<AtomicBool>::default();
-        StateTables { tables: self.tables.clone().cancel_on(is_cancelled.clone()), is_cancelled }
+        StateTables { tables: DroppedDetached::new(self.tables.clone().cancel_on(is_cancelled.clone())), is_cancelled }
     }
 
     fn cancel(&self) {
@@ -72,13 +73,25 @@ impl StateTables {
     }
 
     fn mount(&self, py: Python<'_>, running: &Running) -> PyResult<()> {
-        let in_cluster = |_| Error::configuration("the console of a cluster has no SQL. Query a savepoint instead");
+        let in_cluster = |_| {
+            Error::configuration(
+                "the console of a cluster has no SQL. Use StateTables(running).query in a route of your own",
+            )
+        };
         detached(py, || millpond_sql::mount_tables(&running.one().map_err(in_cluster)?.console(), self.tables.clone()))
     }
 }
 
 fn open(arguments: &Arguments<'_>) -> Result<millpond_sql::StateTables> {
-    let mut tables = millpond_sql::StateTables::new(arguments.get::<PathBuf>("directory")?)?;
+    let mut tables =
+        match arguments.optional::<Bound<'_, Running>>("running")?.as_ref().map(|running| running.get().kind()) {
+            Some(Kind::Cluster(running)) => millpond_sql::StateTables::of_cluster(running)?,
+            Some(Kind::One(running)) => {
+                let missing = || Error::configuration("SQL over state needs an application with a directory");
+                millpond_sql::StateTables::new(running.console().directory().ok_or_else(missing)?)?
+            }
+            None => millpond_sql::StateTables::new(arguments.get::<PathBuf>("directory")?)?,
+        };
     for (name, directory) in arguments.get::<Vec<(String, PathBuf)>>("attach")? {
         tables = tables.attach(&name, directory)?;
     }

@@ -65,7 +65,8 @@ fn failure(error: Error) -> Response {
 }
 
 fn directory(console: &Console) -> Result<&std::path::Path> {
-    let missing = "SQL needs the console of an application that has a directory and does not run in a cluster";
+    let missing = "SQL needs the console of an application that has a directory and does not run in a cluster. \
+                   In a cluster, query StateTables::of_cluster in a route of your own";
     console.directory().ok_or_else(|| Error::configuration(missing))
 }
 

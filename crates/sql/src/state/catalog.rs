@@ -11,8 +11,8 @@ use datafusion::physical_plan::stream::RecordBatchReceiverStreamBuilder;
 use millpond::inspect::SavedState;
 use millpond::{Error, ErrorKind, Result};
 
-use super::layouts::{self, Layout};
-use super::scan::Columns;
+use super::layouts;
+use super::scan::{Columns, Share};
 use crate::engine::{self, Table};
 
 thread_local! {
@@ -21,9 +21,8 @@ thread_local! {
 }
 
 pub(super) struct Catalog {
-    states: Vec<SavedState>,
     /// By directory and name.
-    tables: BTreeMap<(usize, String), (Layout, OnceLock<Columns>)>,
+    tables: BTreeMap<(usize, String), (Vec<Share>, OnceLock<Columns>)>,
     /// Fails when the query has ended.
     is_wanted: Box<dyn Fn() -> Result<()> + Send + Sync>,
 }
@@ -31,34 +30,36 @@ pub(super) struct Catalog {
 impl Catalog {
     /// Creates the catalog that [`Directory`] shows on this thread, until it is dropped.
     pub(super) fn enter(
-        states: Vec<SavedState>,
+        states: Vec<Vec<SavedState>>,
         is_wanted: impl Fn() -> Result<()> + Send + Sync + 'static,
     ) -> Arc<Self> {
-        let mut tables = BTreeMap::new();
-        for (origin, state) in states.iter().enumerate() {
-            tables.extend(
-                layouts::all(state).into_iter().map(|one| ((origin, one.name.clone()), (one, OnceLock::new()))),
-            );
+        let mut tables = BTreeMap::<_, (Vec<_>, _)>::new();
+        for (origin, tasks) in states.into_iter().enumerate() {
+            for state in tasks.into_iter().map(Arc::new) {
+                for layout in layouts::all(&state) {
+                    tables.entry((origin, layout.name.clone())).or_default().0.push((state.clone(), layout));
+                }
+            }
         }
-        let catalog = Arc::new(Catalog { states, tables, is_wanted: Box::new(is_wanted) });
+        let catalog = Arc::new(Catalog { tables, is_wanted: Box::new(is_wanted) });
         CURRENT.set(Arc::downgrade(&catalog));
         catalog
     }
 
     /// Returns the tables whose types are not known.
     pub(super) fn opaque_tables(&self) -> Vec<String> {
-        let opaque =
-            self.tables.values().filter(|(layout, _)| layout.parts.iter().any(|part| part.structure.is_none()));
-        opaque.map(|(layout, _)| layout.name.clone()).collect()
+        let layouts = self.tables.values().map(|(shares, _)| &shares[0].1);
+        let opaque = layouts.filter(|layout| layout.parts.iter().any(|part| part.structure.is_none()));
+        opaque.map(|layout| layout.name.clone()).collect()
     }
 
-    fn find(&self, origin: usize, name: &str) -> Result<Option<(&Layout, &Columns)>> {
-        let Some((layout, columns)) = self.tables.get(&(origin, name.to_owned())) else { return Ok(None) };
+    fn find(&self, origin: usize, name: &str) -> Result<Option<(&[Share], &Columns)>> {
+        let Some((shares, columns)) = self.tables.get(&(origin, name.to_owned())) else { return Ok(None) };
         if columns.get().is_none() {
-            let found = Columns::new(&self.states[origin], layout, &self.is_wanted)?;
+            let found = Columns::new(shares, &self.is_wanted)?;
             columns.get_or_init(|| found);
         }
-        Ok(columns.get().map(|columns| (layout, columns)))
+        Ok(columns.get().map(|columns| (&shares[..], columns)))
     }
 
     /// Reads a table on another thread, one chunk ahead. It stops when the stream is dropped.
@@ -66,9 +67,10 @@ impl Catalog {
         let mut stream = RecordBatchReceiverStreamBuilder::new(table.schema.clone(), 1);
         let sender = stream.tx();
         let scan = move || match self.find(table.origin, &table.name)? {
-            Some((layout, columns)) if columns.schemas()[0] == table.schema => {
+            Some((shares, columns)) if columns.schemas()[0] == table.schema => {
                 let send = |chunk| sender.blocking_send(Ok(chunk)).is_ok();
-                columns.scan(&self.states[table.origin], layout, table.projection.as_deref(), send)
+                let mut wanted = shares.iter().take_while(|_| !sender.is_closed());
+                wanted.try_for_each(|(state, layout)| columns.scan(state, layout, table.projection.as_deref(), send))
             }
             // The program may have kept an earlier plan as a view.
             _ => Err(Error::new(ErrorKind::Retry, format!("the type of `{}` has changed. Ask again", table.name))),

@@ -22,7 +22,8 @@ use std::time::Duration;
 use datafusion::common::ParamValues;
 use datafusion::logical_expr::LogicalPlan;
 use datafusion::prelude::SessionContext;
-use millpond::{Error, Result};
+use millpond::inspect::{SavedState, read_state};
+use millpond::{Error, Result, RunningCluster};
 
 use self::worker::{Job, Slots};
 use crate::engine;
@@ -55,17 +56,34 @@ const MAX_TIMEOUT: Duration = Duration::from_secs(365 * 24 * 3600);
 #[must_use]
 pub struct StateTables {
     session: SessionContext,
-    /// Each directory with the name of its schema.
-    directories: Vec<(String, PathBuf)>,
+    /// Each with the name of its schema.
+    places: Vec<(String, Place)>,
     timeout: Duration,
     memory_limit_bytes: u64,
     is_cancelled: Arc<AtomicBool>,
     slots: Arc<Slots>,
 }
 
+/// Where an application has its checkpoints.
+#[derive(Clone, Debug)]
+enum Place {
+    Directory(PathBuf),
+    Cluster(RunningCluster),
+}
+
+impl Place {
+    /// Returns the newest one of each task.
+    fn read(&self) -> Result<Vec<SavedState>> {
+        match self {
+            Place::Directory(directory) => Ok(vec![read_state(directory)?]),
+            Place::Cluster(running) => running.saved_states(),
+        }
+    }
+}
+
 impl fmt::Debug for StateTables {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_tuple("StateTables").field(&self.directories).finish()
+        f.debug_tuple("StateTables").field(&self.places).finish()
     }
 }
 
@@ -75,12 +93,25 @@ impl StateTables {
     /// # Errors
     /// [`Configuration`](millpond::ErrorKind::Configuration) if DataFusion cannot be set up.
     pub fn new(directory: impl Into<PathBuf>) -> Result<Self> {
+        Self::of(Place::Directory(directory.into()))
+    }
+
+    /// Creates tables that have the rows of all tasks of a cluster, wherever they run. Each query fetches the newest checkpoints of the
+    /// tasks in other processes from the store, so the rows of different tasks can be from different batches.
+    ///
+    /// # Errors
+    /// The same as [`new`](Self::new).
+    pub fn of_cluster(running: &RunningCluster) -> Result<Self> {
+        Self::of(Place::Cluster(running.clone()))
+    }
+
+    fn of(place: Place) -> Result<Self> {
         let config =
             engine::config().with_information_schema(true).with_default_catalog_and_schema(CATALOG, DEFAULT_SCHEMA);
         let memory_limit_bytes = engine::DEFAULT_MEMORY_LIMIT_BYTES;
         Ok(StateTables {
             session: engine::session(config, engine::environment(memory_limit_bytes).map_err(engine::refused)?),
-            directories: vec![(DEFAULT_SCHEMA.into(), directory.into())],
+            places: vec![(DEFAULT_SCHEMA.into(), place)],
             timeout: DEFAULT_TIMEOUT,
             memory_limit_bytes,
             is_cancelled: Arc::default(),
@@ -93,14 +124,14 @@ impl StateTables {
     /// # Errors
     /// [`Configuration`](millpond::ErrorKind::Configuration) if the name is taken.
     pub fn attach(mut self, name: &str, directory: impl Into<PathBuf>) -> Result<Self> {
-        if name == "information_schema" || self.directories.iter().any(|(taken, _)| taken == name) {
+        if name == "information_schema" || self.places.iter().any(|(taken, _)| taken == name) {
             return Err(Error::configuration(format!(
                 "the name `{name}` is taken. Attach the directory under another one"
             )));
         }
         // Earlier clones must not see the new tables.
         self.session = StateTables::new("")?.session;
-        self.directories.push((name.into(), directory.into()));
+        self.places.push((name.into(), Place::Directory(directory.into())));
         Ok(self)
     }
 
@@ -129,7 +160,7 @@ impl StateTables {
     ///
     /// # Errors
     /// [`Configuration`](millpond::ErrorKind::Configuration) if it is invalid or not a query.
-    /// [`Retry`](millpond::ErrorKind::Retry) after the time limit. Errors of [`read_state`](millpond::inspect::read_state).
+    /// [`Retry`](millpond::ErrorKind::Retry) after the time limit. Errors of [`read_state`].
     pub fn query(&self, sql: &str) -> Result<Rows> {
         self.query_with(sql, ParamValues::List(Vec::new()))
     }

@@ -18,6 +18,9 @@ use crate::records;
 /// A chunk ends early when its encoded values have this size.
 const CHUNK_BYTES: usize = 4 << 20;
 
+/// The rows that one task has of a table.
+pub(super) type Share = (Arc<SavedState>, Layout);
+
 /// What a column shows of its part.
 #[derive(Clone, Copy, PartialEq)]
 enum Shown {
@@ -27,6 +30,7 @@ enum Shown {
     Json,
 }
 
+#[derive(PartialEq)]
 struct Column {
     part: usize,
     shown: Shown,
@@ -42,13 +46,15 @@ pub(super) struct Columns {
 
 impl Columns {
     /// Reads all rows if they have values of Python, as long as `is_wanted` holds.
-    pub(super) fn new(state: &SavedState, layout: &Layout, is_wanted: &dyn Fn() -> Result<()>) -> Result<Self> {
+    pub(super) fn new(shares: &[Share], is_wanted: &dyn Fn() -> Result<()>) -> Result<Self> {
+        let layout = &shares[0].1;
         let expected = |part: &Part| {
             let structure = part.structure.as_ref().filter(|structure| datums::is_dynamic(structure))?;
             Some(Kind::expected(structure.root(), layout.declared.as_deref().filter(|_| part.name == "value")))
         };
         let mut kinds = Vec::from_iter(layout.parts.iter().map(expected));
-        if kinds.iter().any(Option::is_some) {
+        let is_dynamic = kinds.iter().any(Option::is_some);
+        for (state, layout) in shares.iter().filter(|_| is_dynamic) {
             items::scan(state, layout, &mut |row| {
                 for ((kind, part), encoded) in kinds.iter_mut().zip(&layout.parts).zip(row) {
                     if let Some(kind) = kind {
@@ -58,13 +64,14 @@ impl Columns {
                 is_wanted().map(|()| true)
             })?;
         }
-        let mut columns = Vec::new();
-        for (number, (part, kind)) in layout.parts.iter().zip(&kinds).enumerate() {
-            let own = columns_of(part, kind.as_ref())?;
-            columns.extend(own.into_iter().map(|(shown, fields)| Column { part: number, shown, fields }));
+        let columns = all_columns(layout, &kinds)?;
+        for (_, other) in &shares[1..] {
+            if other.parts.len() != kinds.len() || all_columns(other, &kinds)? != columns {
+                let what =
+                    format!("the tasks have different types in `{}`. Ask again after the deployment", layout.name);
+                return Err(Error::new(ErrorKind::Retry, what));
+            }
         }
-        columns.sort_by_key(|column| column.shown == Shown::Json);
-        name_fields(&mut columns, layout);
         Ok(Columns { kinds, columns })
     }
 
@@ -100,6 +107,17 @@ impl Columns {
         send(chunk.finish()?);
         Ok(())
     }
+}
+
+fn all_columns(layout: &Layout, kinds: &[Option<Kind>]) -> Result<Vec<Column>> {
+    let mut columns = Vec::new();
+    for (number, (part, kind)) in layout.parts.iter().zip(kinds).enumerate() {
+        let own = columns_of(part, kind.as_ref())?;
+        columns.extend(own.into_iter().map(|(shown, fields)| Column { part: number, shown, fields }));
+    }
+    columns.sort_by_key(|column| column.shown == Shown::Json);
+    name_fields(&mut columns, layout);
+    Ok(columns)
 }
 
 fn columns_of(part: &Part, kind: Option<&Kind>) -> Result<Vec<(Shown, [Field; 2])>> {

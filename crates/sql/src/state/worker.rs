@@ -10,7 +10,7 @@ use datafusion::common::tree_node::{Transformed, TreeNode};
 use datafusion::physical_plan::coop::CooperativeExec;
 use datafusion::physical_plan::{ExecutionPlan, execute_stream};
 use futures::StreamExt;
-use millpond::inspect::{SavedState, read_state};
+use millpond::inspect::SavedState;
 use millpond::{Error, ErrorKind, Result};
 use tokio::sync::oneshot;
 
@@ -69,6 +69,10 @@ pub(super) fn start(tables: &StateTables, sql: &str, job: Job) -> Result<Rows> {
     Rows::new(Inbox { receiver, deadline, timeout, is_cancelled, _interest: interest })
 }
 
+fn oldest(tasks: &[SavedState]) -> millpond::BatchTime {
+    tasks.iter().map(SavedState::batch).min().unwrap_or_default()
+}
+
 impl Worker {
     /// Waits for a free slot.
     fn new(
@@ -90,9 +94,9 @@ impl Worker {
     }
 
     fn run(&self, sql: &str, job: Job, deadline: Instant, abandoned: oneshot::Receiver<()>) -> Result<()> {
-        let states = self.tables.directories.iter().map(|(_, directory)| read_state(directory));
+        let states = self.tables.places.iter().map(|(_, place)| place.read());
         let states = states.collect::<Result<Vec<_>>>()?;
-        let time = states[0].batch();
+        let time = oldest(&states[0]);
         let answer = async {
             let outcome = self.answer(sql, job, states).await;
             self.send(outcome.map(|()| Message::End)).await;
@@ -104,8 +108,8 @@ impl Worker {
         engine::block_on(time, limited).map_err(failed)
     }
 
-    async fn answer(&self, sql: &str, job: Job, states: Vec<SavedState>) -> Result<()> {
-        let as_of = states.iter().map(|state| state.batch()).collect();
+    async fn answer(&self, sql: &str, job: Job, states: Vec<Vec<SavedState>>) -> Result<()> {
+        let as_of = states.iter().map(|tasks| oldest(tasks)).collect();
         let catalog = self.enter(states)?;
         let opaque_tables = catalog.opaque_tables();
         let session = self.tables.session.state();
@@ -135,10 +139,10 @@ impl Worker {
     }
 
     /// Makes these checkpoints the tables of this thread.
-    fn enter(&self, states: Vec<SavedState>) -> Result<Arc<Catalog>> {
+    fn enter(&self, states: Vec<Vec<SavedState>>) -> Result<Arc<Catalog>> {
         let schemas =
             self.tables.session.catalog(CATALOG).ok_or_else(|| Error::configuration("the catalog is gone"))?;
-        for (origin, (name, _)) in self.tables.directories.iter().enumerate() {
+        for (origin, (name, _)) in self.tables.places.iter().enumerate() {
             schemas.register_schema(name, Arc::new(Directory(origin))).map_err(refused)?;
         }
         let (interest, cancelled) =

@@ -10,7 +10,7 @@
 //! - `placement` decides what to do with each task, `process` is the thread that does it, `slot` the thread of each task
 //! - `verdict` decides what the error of a task means for the process, and `ready` when the process is ready
 //! - `questions` asks any task, through `peers` if another process has it; `listener` hears all tasks
-//! - `running` is the handle to the process, `state` reads keys, `status` describes the application, `console` shows it
+//! - `running` is the handle to the process, `state` reads keys and `saved` checkpoints, `status` describes the application, `console` shows it
 
 mod check;
 #[cfg(feature = "console")]
@@ -27,6 +27,7 @@ mod ready;
 mod report;
 mod roster;
 mod running;
+mod saved;
 mod shuffles;
 mod slot;
 mod state;

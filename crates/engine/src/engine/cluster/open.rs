@@ -257,6 +257,7 @@ impl Builder<InCluster> {
             readable: Vec::new(),
             after_commit: Vec::new(),
             homes: BTreeMap::new(),
+            replicated: Vec::new(),
             fingerprint: Fingerprint::default(),
             hops: 0,
             port,
@@ -309,7 +310,7 @@ impl Builder<InCluster> {
             old.copy_shared_files(&storage, &parts)?;
             tasks.resources.predecessor = Some(Arc::new(old));
         }
-        (tasks.fingerprint, tasks.hops) = (parts.fingerprint, parts.hops);
+        (tasks.fingerprint, tasks.hops, tasks.replicated) = (parts.fingerprint, parts.hops, parts.replicated);
         (tasks.readable, tasks.homes, tasks.after_commit) = (parts.readable, parts.homes, parts.after_commit);
         Ok(ClusterContext { tasks: Arc::new(tasks) })
     }
@@ -329,6 +330,8 @@ pub(super) struct Tasks {
     pub(super) after_commit: Vec<Arc<dyn crate::stream::AfterCommit>>,
     /// Which task has a key, by operator.
     pub(super) homes: BTreeMap<String, Home>,
+    /// The parts that are the same in every task.
+    pub(super) replicated: Vec<Arc<str>>,
     pub(super) fingerprint: Fingerprint,
     /// The largest number of shuffles on the way of a record.
     pub(super) hops: usize,
