@@ -62,7 +62,7 @@ pub enum Order {
     },
     /// Drops the state and the timers of one key, before the first batch that no sink has committed.
     Forget {
-        /// The name of a `map_with_state`, `map_with_collection`, `fold_state` or similar operator.
+        /// The name of a `map_with_state`, `map_with_collection`, `fold_state` or similar operator, or of a window or a join over event time.
         operator: String,
         /// As JSON, like an error shows it. A text needs quotes only if it is JSON itself.
         key: String,

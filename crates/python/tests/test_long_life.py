@@ -589,3 +589,25 @@ def test_the_dead_letter_of_a_record_that_a_watermark_releases_has_that_record(p
 
     test = pond(build).feed("in", [("a", 1000)]).tick().feed("in", [("a", 9000)]).tick(2)
     assert test.output("letters") == ["1000"]
+
+
+@pytest.mark.parametrize("kind", ["tumbling", "session", "group"])
+def test_an_order_drops_the_open_windows_of_one_key_and_so_does_the_replay(tmp_path, kind):
+    def run(*pushed):
+        app, channel, lists = application(checkpoint_interval=3600)
+        pairs = lists.flat_map(list).event_time("time", lambda pair: pair[1], out_of_orderness=5, in_silence="stand_still")
+        ones = pairs.map_values(lambda _: 1)
+        windows = ones.session(10) if kind == "session" else ones.tumbling(10)
+        counts = windows.group("it").map_values(len) if kind == "group" else windows.reduce("it", lambda a, b: a + b)
+        counts.map(lambda pair: (pair[0][0], pair[1])).sink("out", mp.FileSink("out"))
+        running = app.start()
+        channel.push_blocking(pushed)
+        processed(running)
+        running.stop()
+        return sorted(lines_in(tmp_path / "out"))
+
+    run(*[(key, 1000 + ms) for key in ("ada", "bob", "eve") for ms in range(300)])
+    for key in ("ada", "eve"):
+        command("forget", "pond", "it", key)
+    run(*[(key, 3000 + ms) for key in ("ada", "bob") for ms in range(200)])
+    assert run(("end", 30_000)) == ["ada\t200", "bob\t500"]

@@ -148,3 +148,46 @@ def test_what_a_cluster_cannot_promise_is_refused_or_doubted(site):
         assert doubts(running) == {"partial_feed", "unordered_pushes"}
         with pytest.raises(mp.ConfigurationError, match="peers="):
             asyncio.run(running.processed())
+
+
+def test_any_process_reads_the_collection_of_any_key(site):
+    def fill(key, count, entries):
+        if isinstance(entries, mp.List):
+            entries.extend(range(count))
+        else:
+            entries.update((-number, key) for number in range(count))
+
+    def build(app):
+        channel = mp.Channel(through=site.through(), order_by_key=True)
+        pairs = app.source("in", channel).shuffle("by-key")
+        for kind in mp.List, mp.Map, mp.SortedMap:
+            site.write(pairs.map_with_collection(kind.__name__, kind, fill), f"{kind.__name__}-out")
+        return channel
+
+    with two_processes(site, build) as (both, channels):
+        asyncio.run(together([channels[0].push(("ada", 100))]))
+        asyncio.run(both[0].processed())
+        for running in both:
+            assert running.state("List").read("ada", list) == list(range(100))
+            assert running.state("Map").read("ada", list) == list(range(0, -100, -1))
+            assert running.state("SortedMap").read("ada", list) == list(range(-99, 1))
+            assert running.state("Map").read("ada", lambda entries: entries.pop(-70)) == "ada"
+            assert running.state("Map").read("nobody", len) == 0
+
+
+def test_sql_in_any_process_has_the_rows_of_all_tasks_once(site):
+    def build(app):
+        channel = mp.Channel(through=site.through(), order_by_key=True)
+        pairs = app.source("in", channel)
+        pairs.shuffle("by-key").reduce_state("sums", mp.sum)
+        pairs.map(lambda pair: ("all", pair[1])).gather("to-one").reduce_state("total", mp.sum)
+        return channel
+
+    def rows(running):
+        with contextlib.suppress(mp.RetryError, mp.ConfigurationError):
+            query = "select count(*), sum(value), (select sum(value) from total) as total from sums"
+            return mp.StateTables(running).query(query, row_type=tuple[int, int | None, int | None])
+
+    with two_processes(site, build) as (both, channels):
+        asyncio.run(together(channels[0].push((key, key)) for key in range(20)))
+        until("the checkpoints", lambda: all(rows(running) == [(20, 190, 190)] for running in both))

@@ -324,6 +324,38 @@ fn pushes_through_both_processes_keep_their_order_by_key_and_either_reads_them_o
 }
 
 #[test]
+fn either_process_reads_a_collection_unless_it_is_too_large_to_send() {
+    type Notes = millpond::collections::Map<u64, String>;
+    let shop = Shop::new("shop");
+    let both = [0, 1].map(|task| {
+        let (pusher, source) = channel::<Pair>();
+        let source = source.order_by(|pair| pair.0.clone()).through(shop.topic.clone());
+        let note = |_, _: &String, bytes, notes: &mut Notes| notes.insert(bytes, "x".repeat(bytes as usize));
+        let describe = move |graph: &Graph<'_>| {
+            graph.source("in", source.clone()).gather("all").map_with_collection("notes", note).discard()
+        };
+        (shop.start(task, |builder| builder.peers(ANY_PORT, TOKEN), describe).unwrap(), pusher)
+    });
+    let large = (0..9).map(|number| ("bob", 4_000_000 + number));
+    [("ada", 2), ("ada", 1)]
+        .into_iter()
+        .chain(large)
+        .for_each(|(key, bytes)| both[0].1.push_blocking((key.into(), bytes)).unwrap());
+    block_on(both[0].0.processed(LIMIT)).unwrap();
+    let [owner, other] = both
+        .each_ref()
+        .map(|(process, _)| process.state::<String, millpond::collections::CollectionSize>("notes").unwrap());
+    for state in [&owner, &other] {
+        assert_eq!(state.read("ada", |notes: &mut Notes| notes.remove(&1)).unwrap(), Some("x".into()));
+        let all = block_on(Box::pin(state.read_async("ada", |notes: &mut Notes| Vec::from_iter(notes.iter()))));
+        assert_eq!(all.unwrap(), [(2, "xx".into()), (1, "x".into())]);
+        assert!(state.read("ada", |notes: &mut Notes| 1 / (notes.len() - 2)).is_err());
+    }
+    assert_eq!(owner.read("bob", Notes::len).unwrap(), 9);
+    assert_refused(other.read("bob", Notes::len), "more than 32 MiB");
+}
+
+#[test]
 fn processed_waits_for_a_shuffle_that_holds_the_records_of_a_window() {
     let (shop, keys) = (Shop::new("shop"), keys());
     let both = [0, 1].map(|task| {

@@ -55,7 +55,8 @@ class LiveState(Generic[K, S]):
     def read(self, key: K, function: Callable[[Any], R]) -> R:
         """Calls a function, such as `dict` or `len`, with the collection of a key. The other methods see only its size.
 
-        The function runs between two batches, so the next one waits for it. Its changes are undone.
+        The function runs between two batches, so the next one waits for it. Its changes are undone. If another process of a
+        cluster has the key, it gets a copy of the collection, which may have 32 MiB.
         """
         _process.enter()
         if self._kind is None or self._kind not in KINDS:

@@ -33,6 +33,11 @@ pub(super) enum Question {
     },
     /// Wait until all is committed that the topics of pushes and shuffles have for the task.
     CatchUp,
+    /// The whole collection of a key.
+    Entries {
+        operator: String,
+        key: Vec<u8>,
+    },
 }
 
 #[derive(Default, Serialize, Deserialize)]
@@ -68,6 +73,12 @@ fn answer(running: &Running, question: &Question, limit: Duration) -> Result<Ans
                 values: state.get_encoded(keys.iter().map(|key| KeyBytes::new(key)).collect())?.into_inner(),
                 ..answer
             })
+        }
+        Question::Entries { operator, key } => {
+            let (known, answer) = readable(operator)?;
+            let state = LiveState::<(), _>::of(known, known.encoded.clone(), running.live.clone()).timeout(limit);
+            let (shape, values) = state.entries(known, KeyBytes::new(key), LIMIT_BYTES / 2)?;
+            Ok(Answer { shape: shape.into(), values, ..answer })
         }
         Question::Scan { operator, limit } => {
             let ((known, mut answer), mut bytes) = (readable(operator)?, 0);

@@ -14,11 +14,12 @@ use crate::engine::context::live_state::{LiveState, TIMEOUT, find_operator};
 use crate::pending::Pending;
 use crate::rdd::{Key, Value};
 use crate::stream::Home;
-use crate::stream::collections::{Collection, CollectionSize};
+use crate::stream::collections::{Collection, CollectionSize, Reader};
 use millpond_connector::cluster::{SHARDS, task_of_record_key, task_of_shard};
 use millpond_connector::codec;
 use millpond_connector::doubt::Doubt;
 use millpond_connector::error::{Error, ErrorKind, Result};
+use millpond_connector::guard::{self, Place};
 use millpond_state::{KeyBytes, hash};
 
 /// The committed state of an operator in all tasks of this process, from [`RunningCluster::state`]. It stays valid when tasks move.
@@ -136,6 +137,11 @@ impl<K: Key, V: Value> ClusterState<K, V> {
         Ok(())
     }
 
+    /// Like `clone`, also for keys that cannot be cloned.
+    fn share(&self) -> Self {
+        Self { running: self.running.clone(), operator: self.operator.clone(), ..*self }
+    }
+
     fn is_forwarded(&self, task: u32) -> bool {
         self.running.0.tasks.port.is_some() && self.running.owned(task).is_none()
     }
@@ -169,8 +175,7 @@ impl<K: Key, V: Value> ClusterState<K, V> {
     {
         let task = self.task_of(key)?;
         if self.is_forwarded(task) {
-            let (state, key) =
-                (Self { running: self.running.clone(), operator: self.operator.clone(), ..*self }, self.encode(key)?);
+            let (state, key) = (self.share(), self.encode(key)?);
             return Pending::of_thread(move || Ok(state.get_from(task, vec![key])?.pop().flatten())).await;
         }
         let answer = self.of_task(task)?.get_async(key);
@@ -243,7 +248,7 @@ impl<K: Key, V: Value> ClusterState<K, V> {
 }
 
 impl<K: Key> ClusterState<K, CollectionSize> {
-    /// Like [`LiveState::read`].
+    /// Like [`LiveState::read`]. If another process has the key, the function gets a copy of the collection, which may have 32 MiB.
     ///
     /// # Errors
     ///
@@ -263,7 +268,12 @@ impl<K: Key> ClusterState<K, CollectionSize> {
     where
         K: Borrow<Q>,
     {
-        self.of_task(self.task_of(key)?)?.read(key, f)
+        let task = self.task_of(key)?;
+        if self.is_forwarded(task) {
+            self.read_from(task, &self.encode(key)?, f)
+        } else {
+            self.of_task(task)?.read(key, f)
+        }
     }
 
     /// Like [`read`](Self::read), without blocking the thread.
@@ -286,7 +296,20 @@ impl<K: Key> ClusterState<K, CollectionSize> {
     where
         K: Borrow<Q>,
     {
-        self.of_task(self.task_of(key)?)?.read_async(key, f).await
+        let task = self.task_of(key)?;
+        if self.is_forwarded(task) {
+            let (state, key) = (self.share(), self.encode(key)?);
+            return Pending::of_thread(move || state.read_from(task, &key, f)).await;
+        }
+        self.of_task(task)?.read_async(key, f).await
+    }
+
+    fn read_from<C: Collection, R>(&self, task: u32, key: &KeyBytes, f: impl Fn(&mut C) -> R) -> Result<R> {
+        let reader = Reader::of(find_operator::<K, CollectionSize>(&self.operator, &self.running.0.tasks.readable)?.0)?;
+        let answer =
+            self.ask(task, &Question::Entries { operator: self.operator.clone(), key: key.as_bytes().into() })?;
+        let entries = answer.values.iter().flatten().map(|entry| codec::Shaped::new(&answer.shape, entry));
+        guard::call(Place::ReadState, || reader.read_copy(entries, f))?
     }
 }
 

@@ -3,7 +3,10 @@
 use std::ops::{Bound, RangeBounds};
 use std::sync::Arc;
 
-use super::{Collection, Entry, FOR_EVER, Lock, Stored, register_tree, until};
+use millpond_connector::error::Result;
+use millpond_state::StateStore;
+
+use super::{Collection, Entry, FOR_EVER, Lock, Stored, detached_tree, register_tree, until};
 use crate::rdd::Value;
 use crate::stream::state::{KeyType, Pages};
 use crate::stream::{AnyOperator, Graph};
@@ -179,6 +182,7 @@ impl<V: Value> Collection for List<V> {}
 impl<V: Value> Stored for List<V> {
     const KIND: &'static str = "list";
     type Item = Entry<(), V>;
+    type Sent = V;
 
     fn register(graph: &Graph<'_>, name: &str, keys: Arc<KeyType>) -> (Lock<Self>, Arc<dyn AnyOperator>) {
         register_tree(graph, name, keys, |pages| List { pages })
@@ -186,5 +190,17 @@ impl<V: Value> Stored for List<V> {
 
     fn pages(&mut self) -> &mut Pages<Self::Item> {
         &mut self.pages
+    }
+
+    fn detached(store: &StateStore) -> Result<Self> {
+        detached_tree(store).map(|pages| List { pages })
+    }
+
+    fn sent(&mut self, at: usize) -> Option<V> {
+        self.get(at).cloned()
+    }
+
+    fn append(&mut self, value: V) {
+        self.push(value);
     }
 }

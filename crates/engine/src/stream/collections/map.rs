@@ -5,10 +5,10 @@ use std::sync::Arc;
 
 use millpond_connector::codec::KeyCodec;
 use millpond_connector::error::Result;
-use millpond_state::{PartitionGuard, Slot, hash};
+use millpond_state::{PartitionGuard, Slot, StateStore, hash};
 use serde::Serialize;
 
-use super::{Collection, Entry, FOR_EVER, Lock, Stored, until};
+use super::{Collection, Entry, FOR_EVER, Lock, Stored, detached_tree, until};
 use crate::rdd::Value;
 use crate::stream::state::{ENTRIES, KeyType, PageTable, Pages, Part, Stateful, Types, damaged, or_fail};
 use crate::stream::{AnyOperator, Graph};
@@ -227,6 +227,14 @@ impl<E: Value, V: Value> Map<E, V> {
         or_fail(self.rows.load_misses());
         slot
     }
+
+    fn table_of_rows(name: &str, types: Option<Types>) -> Arc<Stateful<Entry<u64, V>>> {
+        // Messages could not show these keys as the program knows them.
+        Stateful::with_spec(format!("{name}{ENTRIES}").into(), "entries", types, |spec| {
+            spec.set_keys::<(Vec<u8>, E)>();
+            (spec.key_codec, spec.is_hidden) = (Some(KeyCodec::of::<(Vec<u8>, E)>()), true);
+        })
+    }
 }
 
 impl<E: Value, V: Value> Collection for Map<E, V> {}
@@ -234,15 +242,12 @@ impl<E: Value, V: Value> Collection for Map<E, V> {}
 impl<E: Value, V: Value> Stored for Map<E, V> {
     const KIND: &'static str = "map";
     type Item = Entry<u64, E>;
+    type Sent = (E, V);
 
     fn register(graph: &Graph<'_>, name: &str, keys: Arc<KeyType>) -> (Lock<Self>, Arc<dyn AnyOperator>) {
         let types = Types::new(keys, Part::at::<V>(&["value"]));
         let pages = PageTable::whole(name, types.followed_at(Vec::new()));
-        // Messages could not show these keys as the program knows them.
-        let rows = Stateful::with_spec(format!("{name}{ENTRIES}").into(), "entries", Some(types), |spec| {
-            spec.set_keys::<(Vec<u8>, E)>();
-            (spec.key_codec, spec.is_hidden) = (Some(KeyCodec::of::<(Vec<u8>, E)>()), true);
-        });
+        let rows = Self::table_of_rows(name, Some(types));
         let operator: Arc<dyn AnyOperator> = rows.clone();
         graph.add_operator(pages.clone());
         graph.add_operator(operator.clone());
@@ -258,6 +263,20 @@ impl<E: Value, V: Value> Stored for Map<E, V> {
 
     fn pages(&mut self) -> &mut Pages<Self::Item> {
         &mut self.pages
+    }
+
+    fn detached(store: &StateStore) -> Result<Self> {
+        let rows = Self::table_of_rows("copy", None);
+        rows.open(store)?;
+        Ok(Map { pages: detached_tree(store)?, rows: rows.operator()?.partition(0), encoded: Vec::new() })
+    }
+
+    fn sent(&mut self, at: usize) -> Option<(E, V)> {
+        self.nth(at)
+    }
+
+    fn append(&mut self, (key, value): (E, V)) {
+        self.insert(key, value);
     }
 
     fn forget(&mut self, keys: Vec<Self::Item>) {

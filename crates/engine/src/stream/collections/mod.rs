@@ -11,6 +11,7 @@ use std::sync::Arc;
 
 use millpond_connector::error::Result;
 use millpond_connector::time::BatchTime;
+use millpond_state::StateStore;
 use serde::{Deserialize, Serialize};
 
 use super::state::{Entered, IsDropped, Item, KeyType, PageTable, Pages, Part, Types};
@@ -45,11 +46,22 @@ pub(crate) trait Stored: Sized + 'static {
     /// The kind of the operator, in checkpoints.
     const KIND: &'static str;
     type Item: Item;
+    /// An entry as another process gets it.
+    type Sent: Value;
 
     /// Adds the tables. Also returns the one with the values of the program.
     fn register(graph: &Graph<'_>, name: &str, keys: Arc<KeyType>) -> (Lock<Self>, Arc<dyn AnyOperator>);
 
     fn pages(&mut self) -> &mut Pages<Self::Item>;
+
+    /// Creates an empty collection in a store of its own.
+    fn detached(store: &StateStore) -> Result<Self>;
+
+    /// Returns the entry at a position.
+    fn sent(&mut self, at: usize) -> Option<Self::Sent>;
+
+    /// Adds an entry that follows all others.
+    fn append(&mut self, entry: Self::Sent);
 
     /// Removes what else belongs to items that have left the pages.
     fn forget(&mut self, _: Vec<Self::Item>) {}
@@ -109,6 +121,12 @@ fn register_tree<R: Value, V: Value, C: 'static>(
     let operator: Arc<dyn AnyOperator> = table.clone();
     graph.add_operator(operator.clone());
     (Box::new(move |partition, batch| table.lock(partition, batch).map(wrap)), operator)
+}
+
+fn detached_tree<T: Item>(store: &StateStore) -> Result<Pages<T>> {
+    let table = PageTable::new("copy", None, false);
+    table.open(store)?;
+    table.lock(0, reads::READ_TIME)
 }
 
 /// Empties the collections of a partition that an order names, and returns their keys.

@@ -51,10 +51,7 @@ impl<'g, K: Key, V: Send + 'static> DStream<'g, (K, V)> {
         let sizes = stream.operator.take().expect("a keyed operator has state");
         let (lock, values) = C::register(&graph, name, sizes.stored_types().expect("it has keys").keys.clone());
         tables.lock.get_or_init(|| lock);
-        graph
-            .readable(name)
-            .into_iter()
-            .for_each(|readable| readable.set_collection(tables.clone(), std::any::type_name::<C>()));
+        graph.readable(name).into_iter().for_each(|readable| readable.set_collection(tables.clone()));
         forgets::<K>(
             &graph,
             name,

@@ -4,7 +4,10 @@ use std::borrow::Borrow;
 use std::ops::{Bound, RangeBounds};
 use std::sync::Arc;
 
-use super::{Collection, Entry, FOR_EVER, Lock, Stored, register_tree, until};
+use millpond_connector::error::Result;
+use millpond_state::StateStore;
+
+use super::{Collection, Entry, FOR_EVER, Lock, Stored, detached_tree, register_tree, until};
 use crate::rdd::Value;
 use crate::stream::state::{KeyType, Pages};
 use crate::stream::{AnyOperator, Graph};
@@ -264,6 +267,7 @@ impl<E: Value + Ord, V: Value> Collection for SortedMap<E, V> {}
 impl<E: Value + Ord, V: Value> Stored for SortedMap<E, V> {
     const KIND: &'static str = "sorted map";
     type Item = Entry<E, V>;
+    type Sent = (E, V);
 
     fn register(graph: &Graph<'_>, name: &str, keys: Arc<KeyType>) -> (Lock<Self>, Arc<dyn AnyOperator>) {
         register_tree(graph, name, keys, |pages| SortedMap { pages })
@@ -271,5 +275,17 @@ impl<E: Value + Ord, V: Value> Stored for SortedMap<E, V> {
 
     fn pages(&mut self) -> &mut Pages<Self::Item> {
         &mut self.pages
+    }
+
+    fn detached(store: &StateStore) -> Result<Self> {
+        detached_tree(store).map(|pages| SortedMap { pages })
+    }
+
+    fn sent(&mut self, at: usize) -> Option<(E, V)> {
+        self.nth(at)
+    }
+
+    fn append(&mut self, (key, value): (E, V)) {
+        self.insert(key, value);
     }
 }

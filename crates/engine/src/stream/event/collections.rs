@@ -89,6 +89,7 @@ where
 {
     const KIND: &'static str = "event_time_collection";
     const SCREENS: bool = true;
+    const FORGETS_ROWS: bool = false;
     /// The records that wait for the watermark, and when the first entry expires.
     type State = (Vec<(u64, V)>, Option<u64>);
     type Output = I::Item;

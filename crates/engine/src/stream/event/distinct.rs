@@ -51,6 +51,7 @@ struct Firsts(Triggers);
 
 impl Rules<()> for Firsts {
     const KIND: &'static str = "event_time_firsts";
+    const FORGETS_ROWS: bool = false;
     /// The ends of these windows, ascending.
     type State = Vec<u64>;
     type Output = Window;

@@ -62,6 +62,7 @@ struct InOrder;
 
 impl<V: Value> Rules<V> for InOrder {
     const KIND: &'static str = "event_time_order";
+    const FORGETS_ROWS: bool = false;
     type State = Vec<(u64, V)>;
     type First = (u64, V);
     type Second = u64;

@@ -34,6 +34,8 @@ pub(super) trait Rules<V>: Send + Sync + 'static {
     const KIND: &'static str;
     /// Whether [`complete`](Self::complete) asks [`Call::due`] before it calls a function. Otherwise its results are screened.
     const SCREENS: bool = false;
+    /// Whether an order drops the whole row of a key. Not if that has records of a table, or ones that only wait for their turn.
+    const FORGETS_ROWS: bool = true;
     /// Gives a result to its dead letter.
     const SHOW: Show<Self::Output> = |_| None;
     type State: Value + Default;

@@ -159,6 +159,7 @@ impl<V: Value, R: Value> Versions<V, R> {
 
 impl<V: Value, R: Value> Rules<Side<V, Version<R>>> for AtItsTime {
     const KIND: &'static str = "event_time_table_join";
+    const FORGETS_ROWS: bool = false;
     type State = Versions<V, R>;
     type Output = (V, Option<R>);
     const SHOW: Show<Self::Output> = json;

@@ -11,12 +11,12 @@ use millpond_state::Operator;
 use super::EventStream;
 use super::floors::Floors;
 use super::inputs::{InputKind, Inputs, Origin};
-use super::keyed::{EventRdd, KeepLate, Noted, Paged};
+use super::keyed::{EventRdd, KeepLate, Noted, OfKey, Paged};
 use super::late::{Late, Lates};
 use super::progress::Progress;
 use super::rules::{Holds, Rules};
 use crate::rdd::{Key, Rdd};
-use crate::stream::state::{PageTable, Row, Stateful};
+use crate::stream::state::{KeyedState, PageTable, Row, Stateful, Trees, forgets, whole_rows};
 use crate::stream::{Graph, Node};
 
 /// Merges records before the exchange, given the operator's name, the codec of its keys and the watermark before the batch.
@@ -156,13 +156,24 @@ impl<'g, K: Key, V: Send + 'static> EventStream<'g, (K, V)> {
         {
             types.set_parts(R::parts());
             let mut used = R::pages().into_iter().map(|parts| Some(types.followed_at(parts)));
+            let mut trees = Vec::<Arc<dyn Trees>>::new();
             if let Some(types) = used.next() {
-                graph.add_operator(pages.0.get_or_init(|| PageTable::overflow(name, types)).clone());
+                let first = pages.0.get_or_init(|| PageTable::overflow(name, types));
+                graph.add_operator(first.clone());
+                trees.push(first.clone());
             }
             if let Some(types) = used.next() {
                 let second = pages.1.get_or_init(|| PageTable::overflow(&format!("{name}/second"), types));
                 graph.add_operator(second.clone());
                 R::obey(&graph, operator.clone(), second.clone());
+                trees.push(second.clone());
+            }
+            if R::FORGETS_ROWS {
+                forgets::<K>(
+                    &graph,
+                    name,
+                    whole_rows(KeyedState::<K, OfKey<R::State>>::of(&**operator).any.clone(), trees),
+                );
             }
         }
         graph.add_parameter(&results.label, R::KIND, &settings);

@@ -133,6 +133,7 @@ where
 {
     const KIND: &'static str = "event_time_map_with_state";
     const SCREENS: bool = true;
+    const FORGETS_ROWS: bool = false;
     type State = Pending<S, V>;
     type Output = U;
     type First = (u64, V);

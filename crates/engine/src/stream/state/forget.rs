@@ -9,7 +9,7 @@ use millpond_state::{Operator, hash};
 use serde_json::Value as Json;
 
 use super::keyed::AnyKeyed;
-use super::{PageTable, Timeline, TimerRow};
+use super::{PageTable, Timeline, TimerRow, Trees};
 use crate::exec::Effect;
 use crate::rdd::{Key, RddEnv, Skipped, Value};
 use crate::stream::outside::{each_batch, json, letter};
@@ -35,6 +35,17 @@ pub(crate) fn forgets<K: Key>(graph: &Graph<'_>, name: &str, sweep: Sweep) {
 /// Like [`forgets`], for one state and its timers over batch time.
 pub(super) fn obey_orders<K: Key, S: Value>(graph: &Graph<'_>, name: &str, keyed: Arc<AnyKeyed>) {
     forgets::<K>(graph, name, of_states(keyed, |state| json(state.downcast_ref::<S>()?)));
+}
+
+/// Drops the whole row of a key, with the trees that it has in `pages`.
+pub(crate) fn whole_rows(keyed: Arc<AnyKeyed>, pages: Vec<Arc<dyn Trees>>) -> Sweep {
+    Box::new(move |env, partition, is_dropped| {
+        keyed.opened()?.states.remove_where(partition, &mut |key, _| {
+            let is_dropped = is_dropped(key, &|| None)?;
+            pages.iter().filter(|_| is_dropped).try_for_each(|pages| pages.clear(partition, env.batch, key))?;
+            Ok(is_dropped)
+        })
+    })
 }
 
 fn of_states(keyed: Arc<AnyKeyed>, show_state: ShowState) -> Sweep {

@@ -118,7 +118,7 @@ impl<S> Timed<S> {
 
 /// A named operator that keeps a state for each key.
 pub(crate) struct KeyedState<K, S> {
-    pub(super) any: Arc<AnyKeyed>,
+    pub(crate) any: Arc<AnyKeyed>,
     pub(crate) initial: Initial<K, S>,
 }
 

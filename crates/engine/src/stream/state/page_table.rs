@@ -32,7 +32,7 @@ impl<T: Item> PageTable<T> {
         PageTable::new(owner, types, true)
     }
 
-    fn new(owner: &str, types: Option<Types>, is_overflow: bool) -> Arc<Self> {
+    pub(crate) fn new(owner: &str, types: Option<Types>, is_overflow: bool) -> Arc<Self> {
         let rows = Stateful::with_types::<PageKey<T::Rank>>(format!("{owner}{PAGES}").into(), "pages", types);
         Arc::new(PageTable { rows, is_overflow })
     }
@@ -61,6 +61,22 @@ impl<T: Item> PageTable<T> {
             store.hold_changes(true);
             Ok(rows.commit_task()?)
         })
+    }
+}
+
+/// A [`PageTable`] of any type.
+pub(crate) trait Trees: Send + Sync {
+    /// Removes the tree of an encoded key, as a task of its own.
+    fn clear(&self, partition: usize, batch: BatchTime, owner: &[u8]) -> Result<()>;
+}
+
+impl<T: Item> Trees for PageTable<T> {
+    fn clear(&self, partition: usize, batch: BatchTime, owner: &[u8]) -> Result<()> {
+        // Under the first rules, the table does not exist.
+        let Ok(mut pages) = self.lock(partition, batch) else { return Ok(()) };
+        pages.select(owner);
+        while pages.take_front().is_some() {}
+        Ok(pages.rows.commit_task()?)
     }
 }
 

@@ -36,6 +36,17 @@ pub(crate) trait ReadState<V>: Send + Sync {
     fn scan(&self, scan: ScanStored<'_>, each: &mut dyn FnMut(&[u8], V) -> Result<bool>) -> Result<()>;
 }
 
+/// The tables of an operator's collections, without their type.
+pub(crate) trait AnyCollection: Any + Send + Sync {
+    fn type_name(&self) -> &'static str;
+
+    /// Returns the text of the shape of an entry.
+    fn shape(&self) -> &'static str;
+
+    /// Passes the encoded entries of a key to `each`. Returns `None` if they cannot be read before the next write to the database.
+    fn entries(&self, key: &KeyBytes, each: &mut dyn FnMut(Vec<u8>) -> Result<()>) -> Result<Option<()>>;
+}
+
 /// The state of an operator in a checkpoint.
 pub(crate) struct ScanStored<'a> {
     pub(crate) reader: &'a millpond_state::StateReader,
@@ -64,11 +75,11 @@ impl Readable {
         self.access.is_hidden.load(Ordering::Relaxed)
     }
 
-    pub(crate) fn set_collection(&self, tables: Arc<dyn Any + Send + Sync>, name: &'static str) {
-        self.access.collection.get_or_init(|| (tables, name));
+    pub(crate) fn set_collection(&self, tables: Arc<dyn AnyCollection>) {
+        self.access.collection.get_or_init(|| tables);
     }
 
-    pub(crate) fn collection(&self) -> Option<(Arc<dyn Any + Send + Sync>, &'static str)> {
+    pub(crate) fn collection(&self) -> Option<Arc<dyn AnyCollection>> {
         self.access.collection.get().cloned()
     }
 
@@ -84,8 +95,7 @@ pub(crate) struct Access {
     is_served: AtomicBool,
     is_hidden: AtomicBool,
     declared_type: OnceLock<String>,
-    /// The tables of its collections, and the name of their type.
-    collection: OnceLock<(Arc<dyn Any + Send + Sync>, &'static str)>,
+    collection: OnceLock<Arc<dyn AnyCollection>>,
 }
 
 impl Access {

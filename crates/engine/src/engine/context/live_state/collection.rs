@@ -2,13 +2,15 @@
 
 use std::borrow::Borrow;
 
-use millpond_connector::error::Result;
+use millpond_connector::error::{Error, Result};
+use millpond_state::KeyBytes;
 use serde::Serialize;
 
 use super::asked::Read;
 use super::future::Step;
 use super::{Get, GetMany, LiveState, find_operator};
 use crate::rdd::Key;
+use crate::stream::Readable;
 use crate::stream::collections::{Collection, CollectionSize, Reader};
 
 impl<K: Key> LiveState<K, CollectionSize> {
@@ -72,5 +74,36 @@ impl<K: Key> LiveState<K, CollectionSize> {
             between_batches: Box::new(move || Ok(reader.read(&key, &f)?.map(|result| vec![Some(result)]))),
             served: None,
         })
+    }
+}
+
+impl LiveState<(), Vec<u8>> {
+    /// Returns the committed entries of a key for another process, encoded, and the text of their shape.
+    pub(crate) fn entries(
+        &self,
+        of: &Readable,
+        key: KeyBytes,
+        limit_bytes: usize,
+    ) -> Result<(&'static str, Vec<Option<Vec<u8>>>)> {
+        let name = of.name.clone();
+        let tables =
+            of.collection().ok_or_else(|| Error::configuration(format!("operator `{name}` keeps no collections")))?;
+        let too_large = move || {
+            Error::configuration(format!(
+                "the collection of this key in `{name}` has more than {} MiB. Read it in the process that owner_of names",
+                limit_bytes >> 20
+            ))
+        };
+        let shape = tables.shape();
+        let between_batches = Box::new(move || {
+            let (mut entries, mut bytes) = (Vec::new(), 0);
+            let read = tables.entries(&key, &mut |entry| {
+                bytes += entry.len() + size_of_val(&entry);
+                entries.push(Some(entry));
+                if bytes <= limit_bytes { Ok(()) } else { Err(too_large()) }
+            });
+            Ok(read?.map(|()| entries))
+        });
+        Ok((shape, self.ask(Read { between_batches, served: None })?.content))
     }
 }
