@@ -405,7 +405,7 @@ fn doubt_cut_time() {
     let run = |builder: millpond::batch::BatchBuilder| {
         builder.edition(2).open()?.parallelize(sales(), 1).sql::<String>(computed)?.collect()
     };
-    assert_contains(&run(BatchContext::builder()).unwrap_err().to_string(), "allow(Doubt::CUT_TIME, \"sql\")");
+    assert_contains(run(BatchContext::builder()).unwrap_err(), "allow(Doubt::CUT_TIME, \"sql\")");
     assert_eq!(run(BatchContext::builder().allow(Doubt::CUT_TIME, "sql")).unwrap(), ["2026-03-02T02:30:00.123456Z"]);
     let passed = "select terms.signed from batch limit 1";
     assert_eq!(in_pipeline(2, passed, "2026-03-01T08:00:00.123456789+05:30"), []);
