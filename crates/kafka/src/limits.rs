@@ -43,7 +43,7 @@ pub(crate) fn check_keys(limits: &BTreeMap<String, Limits>, topic: &str, records
     {
         return Err(Error::configuration(format!(
             "topic {topic} is compacted, so each record needs a key: write pairs whose key is not None, or set cleanup.policy=delete"
-        )));
+        )).of_record());
     }
     Ok(())
 }

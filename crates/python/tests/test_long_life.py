@@ -611,3 +611,25 @@ def test_an_order_drops_the_open_windows_of_one_key_and_so_does_the_replay(tmp_p
         command("forget", "pond", "it", key)
     run(*[(key, 3000 + ms) for key in ("ada", "bob") for ms in range(200)])
     assert run(("end", 30_000)) == ["ada\t200", "bob\t500"]
+
+
+def test_a_state_that_fails_in_every_batch_is_one_dead_letter(tmp_path):
+    def build(words):
+        states = words.map(lambda word: (word, word)).update_state_by_key(
+            "it", lambda values, state: values[0] if values else int(state) and None
+        )
+        return states.map(lambda pair: pair[0])
+
+    [dead] = dead_letters_of(tmp_path, build, ["1", "bad", "2", "3"], ["1", "bad", "2", "3"])
+    assert (dead["key"], dead["value"]) == ('"bad"', '"bad"')
+
+
+def test_a_record_without_a_key_for_a_compacted_topic_is_a_dead_letter(tmp_path, brokers):
+    create(brokers, topic := f"t{uuid.uuid4().hex}", settings={"cleanup.policy": "compact"})
+
+    def build(words):
+        words.map(lambda word: (None if word == "bad" else word, word)).sink("server", mp.KafkaSink(brokers, topic))
+        return words
+
+    [dead] = dead_letters_of(tmp_path, build, ["1", "bad", "3"], ["1", "3"])
+    assert "needs a key" in dead["error"]

@@ -37,6 +37,8 @@ const MANY_RECORDS: usize = 100_000;
 const SHORT_FLUSH: Duration = Duration::from_millis(1);
 /// Pause before a call is repeated.
 const REST: Duration = Duration::from_millis(1);
+/// After a refused record, librdkafka's abort can wait in vain for the others. The fence of a new producer aborts the transaction too.
+const ABORT_LIMIT: Duration = Duration::from_secs(5);
 
 /// Why a call failed, by the required reaction.
 #[derive(Debug)]
@@ -271,7 +273,7 @@ impl TransactionalProducer {
     }
 
     pub(crate) fn abort(&mut self) -> Outcome<()> {
-        let timeout = self.transaction_timeout;
+        let timeout = self.transaction_timeout.min(ABORT_LIMIT);
         let deadline = self.now() + timeout;
         let result = loop {
             match self.client.abort_transaction(timeout) {
