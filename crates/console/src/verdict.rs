@@ -18,6 +18,9 @@ const FAILING_MS: u64 = 5 * 60 * 1000;
 const CURRENT_MS: u64 = 45 * 1000;
 /// Number of batches due from which on they are a backlog. One or two are on their way.
 const BACKLOG_BATCHES: u64 = 5;
+/// Input piles up if it grows, and if at least this many records have waited for this long.
+const PILE_RECORDS: u64 = 100;
+const PILE_MS: u64 = 5000;
 
 /// The state of an application in words.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -84,6 +87,7 @@ pub(crate) fn judge(status: &Status, summary: &Summary) -> Verdict {
         .or_else(|| keeps_failing(status))
         .or_else(|| starts(status))
         .or_else(|| source_fails(status))
+        .or_else(|| piles_up(status, summary))
         .or_else(|| backlog(status, summary))
         .unwrap_or_else(|| load(status, summary))
 }
@@ -140,6 +144,23 @@ fn source_fails(status: &Status) -> Option<Verdict> {
     let problem = errors.into_iter().find(|problem| is_current(problem.last_ms) && is_source(&problem.stage))?;
     let sentence = format!("Source `{}` reports an error: {}", problem.stage, problem.text);
     Some(verdict(Level::Bad, format!("{} reports an error", problem.stage), sentence))
+}
+
+/// A backlog that grows although batches end in time, because a limit keeps them small.
+fn piles_up(status: &Status, summary: &Summary) -> Option<Verdict> {
+    let (newest, oldest) = (status.batches.last()?, status.batches.len().checked_sub(1 + BACKLOG_BATCHES as usize)?);
+    let first =
+        status.batches[..=oldest].iter().rposition(|batch| batch.end_ms + PILE_MS <= newest.end_ms).unwrap_or(0);
+    let (then, now) = (status.batches[first].records_behind?, newest.records_behind?);
+    let taken: u64 = status.batches[first..].iter().map(|batch| batch.records).sum();
+    (summary.load < 1.0 && now > then && then >= taken + PILE_RECORDS).then(|| {
+        let cause = match summary.slowest.as_ref().filter(|_| summary.load >= LITTLE_ROOM) {
+            Some(slowest) => format!("Slowest: `{}`.", slowest.name),
+            None => "A rate limit, open calls, a table or another source holds them back.".into(),
+        };
+        let sentence = format!("Falling behind: {} records are waiting, and their number grows. {cause}", count(now));
+        verdict(Level::Bad, "falling behind", sentence)
+    })
 }
 
 /// A backlog that shrinks. If it grows, the slowest stage is the cause.
@@ -266,6 +287,12 @@ mod tests {
         }
         assert!(sentence(&status).starts_with("Working off a backlog: 99,941 records are waiting"));
         status.batches.iter_mut().for_each(|batch| batch.records_behind = batch.records_behind.map(|n| 200_000 - n));
+        assert_eq!(
+            sentence(&status),
+            "Falling behind: 100,059 records are waiting, and their number grows. Slowest: `counts`."
+        );
+        // The next batches take that many.
+        status.batches.iter_mut().for_each(|batch| batch.records_behind = batch.records_behind.map(|n| n - 99_900));
         assert!(sentence(&status).starts_with("Keeping up, with little room"));
     }
 

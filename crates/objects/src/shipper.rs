@@ -9,6 +9,7 @@ use std::time::{Duration, Instant};
 use millpond_connector::Backoff;
 use millpond_connector::files::FileStore;
 use millpond_connector::sink::SinkStart;
+use millpond_connector::source::server_waits::Background;
 use millpond_connector::{BatchTime, Error, ErrorKind, Result};
 
 use crate::files::ObjectFiles;
@@ -19,6 +20,8 @@ use crate::outbox::{Outbox, Shipment, Waiting};
 const LOOK: Duration = Duration::from_secs(1);
 /// Maximum pause after a failure. The first one is two seconds long, and each further one twice as long.
 const PAUSE_LIMIT: Duration = Duration::from_secs(30);
+/// Time after which the write of an object is shown as a wait.
+const OVERDUE: Duration = Duration::from_secs(30);
 
 /// When an object is written.
 #[derive(Clone, Copy, Debug)]
@@ -82,13 +85,20 @@ struct Work {
     format: Format,
     schedule: Schedule,
     shared: Arc<Shared>,
+    writes: Arc<Background>,
     /// When the oldest output was seen first.
     since: Option<Instant>,
     failures: u32,
 }
 
 impl Shipper {
-    pub(crate) fn start(outbox: Outbox, files: &ObjectFiles, format: Format, schedule: Schedule) -> Result<Self> {
+    pub(crate) fn start(
+        sink: &str,
+        outbox: Outbox,
+        files: &ObjectFiles,
+        format: Format,
+        schedule: Schedule,
+    ) -> Result<Self> {
         let (orders, received) = channel();
         let shared = Arc::<Shared>::default();
         // Its requests end with the thread, but not those of a source.
@@ -101,6 +111,7 @@ impl Shipper {
             format: format.clone(),
             schedule,
             shared: Arc::clone(&shared),
+            writes: Background::new(format!("the store of sink `{sink}`"), OVERDUE),
             since: None,
             failures: 0,
         };
@@ -216,7 +227,7 @@ impl Work {
     fn ship(&mut self, everything: bool) -> Result<()> {
         let newest = self.waiting()?.pop().map(|newest| newest.file);
         if let Some(noted) = self.outbox.noted()? {
-            self.write(&noted)?;
+            self.writes.call(|| self.write(&noted))?;
         }
         loop {
             let waiting = self.waiting()?;
@@ -234,7 +245,7 @@ impl Work {
             let shipment = self.next(waiting)?;
             self.outbox.note(&shipment)?;
             fail::fail_point!(crate::failpoint::SHIPMENT_NOTED);
-            self.write(&shipment)?;
+            self.writes.call(|| self.write(&shipment))?;
             self.since = None;
         }
     }

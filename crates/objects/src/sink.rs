@@ -476,7 +476,7 @@ impl<E> ObjectSink<E> {
                 }
                 None => check_age(&outbox, &self.files, cursor.as_ref().map(|cursor| cursor.batch))?,
             }
-            let shipper = Shipper::start(outbox, &self.files, self.format.clone(), self.schedule)?;
+            let shipper = Shipper::start(&start.name, outbox, &self.files, self.format.clone(), self.schedule)?;
             self.started()?.shipper = Some(shipper);
         }
         self.flush_if_each_commit_waits()?;

@@ -84,6 +84,7 @@ impl Session {
                 return Err(error.context(format!("cannot connect to {place}")));
             }
             tracing::debug!(place, %error, "no connection yet");
+            millpond_connector::source::server_waits::tries_again(&error);
             std::thread::sleep(REST);
         }
     }

@@ -136,6 +136,7 @@ impl OwnSink {
             match attempt(self) {
                 Err(error) if error.kind() == ErrorKind::Retry && waits() => {
                     tracing::warn!(target: "millpond", "sink `{}` tries again: {error}", start.name);
+                    millpond_connector::source::server_waits::tries_again(&error);
                     std::thread::sleep(pause);
                     pause = Backoff(pause, LONGEST_PAUSE).pause(1);
                 }

@@ -16,6 +16,7 @@ use super::source::Options;
 use crate::error::{Error, ErrorKind, Result};
 use crate::log::Budget;
 use crate::remedy::SKIP_LOSS;
+use crate::source::server_waits::Background;
 use crate::source::{DataLoss, OwnedRecord, SourceEvents};
 
 pub(super) type Shared = shared::Shared<Arc<str>, Vec<OwnedRecord>, InDoubt>;
@@ -35,6 +36,7 @@ pub(super) struct Task {
     pub(super) shared: Arc<Shared>,
     pub(super) budget: Arc<Budget>,
     pub(super) events: SourceEvents,
+    pub(super) calls: Arc<Background>,
     /// No batch was planned before, so the program chooses where to begin.
     pub(super) first_start: bool,
 }
@@ -70,9 +72,10 @@ impl<L: PartitionedLog> Fetcher<L> {
 
     /// Fetches until the source is stopped or an error occurs.
     pub(super) fn run(mut self) -> Result<()> {
-        let mut failures = 0;
+        let (mut failures, calls) = (0, self.task.calls.clone());
         while self.task.shared.goes_on() {
-            match self.step() {
+            // Errors have their own report.
+            match calls.call(|| Ok(self.step()))? {
                 Ok(()) => failures = 0,
                 Err(error) if error.kind() == ErrorKind::Retry => {
                     let mut queues = self.task.shared.queues();

@@ -21,10 +21,13 @@ use super::survey::Surveyor;
 use crate::error::{Error, ErrorKind, Result};
 use crate::guard;
 use crate::log::Budget;
+use crate::source::server_waits::Background;
 use crate::source::{OwnedRecord, PlannedBatches, SourceEvents, SourceStart};
 
 /// How long a stop waits for a call of the log to return.
 const STOP_LIMIT: Duration = Duration::from_secs(10);
+/// Time after which a call of the log is shown as a wait.
+const OVERDUE: Duration = Duration::from_secs(10);
 
 /// A started source.
 pub(super) struct Running<L> {
@@ -77,6 +80,7 @@ impl<L: PartitionedLog> Running<L> {
             shared: Arc::clone(&shared),
             budget: Arc::clone(start.blocks.budget()),
             events: start.events.clone(),
+            calls: Background::new(format!("source `{}`", start.name), OVERDUE),
             first_start: start.positions.is_none(),
         };
         let fetcher = Fetcher::connect(task, Arc::clone(connect))?;

@@ -32,8 +32,7 @@ impl Driver {
             sources.filter_map(|source| self.samples.files(source.name(), source.passed_over()?, metrics)).collect();
         self.reporting.status.update(|shown| (shown.behind, shown.passed_over) = (behind, files));
         self.free_bytes().into_iter().for_each(|bytes| metrics.disk_free(bytes));
-        let outage_ms =
-            self.reporting.status.read().away_since_ms().map_or(0, |since_ms| now_ms.saturating_sub(since_ms));
+        let outage_ms = self.reporting.status.read().outage_ms(now_ms);
         metrics.troubles(outage_ms, self.clock.lead_ms());
         metrics.calls(&mut self.contacts.outside.signals.figures());
     }

@@ -38,8 +38,8 @@ impl AtWork {
         at_work.as_ref().map(|(sink, since)| (sink.clone(), since.elapsed()))
     }
 
-    pub(crate) fn awaits_server(&self) -> bool {
-        self.1.is_any()
+    pub(crate) fn waits(&self) -> &ServerWaits {
+        &self.1
     }
 
     pub(crate) fn during<R>(&self, name: Arc<str>, call: impl FnOnce() -> R) -> R {

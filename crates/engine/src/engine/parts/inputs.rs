@@ -205,7 +205,8 @@ impl Inputs {
                 clock: (*clock).clone(),
                 events: SourceEvents::new(report),
             };
-            let started = if *follows { source.follow(start) } else { source.start(start) };
+            let started =
+                self.at_work.waits().count(|| if *follows { source.follow(start) } else { source.start(start) });
             started.map_err(|error| error.context(format!("source `{}`", source.name())))?;
             if !follows {
                 observer.source(number).started();

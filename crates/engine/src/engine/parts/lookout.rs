@@ -38,16 +38,20 @@ impl StatusSnapshot {
     /// Returns what the context waits for, and since when. A call of a sink counts when it has taken longer than `slow_ms`.
     pub(crate) fn waits(&self, slow_ms: u64, now_ms: u64) -> Vec<(String, u64)> {
         let postponed = self.postponed.as_ref().map(|(_, why)| why);
-        let stuck = self.outage().or(self.stuck.as_ref()).or(postponed).cloned();
+        let outage = self.outage().map(|(first, since_ms)| match &*self.sink_at_work.waits().reason() {
+            Some(newest) if !first.ends_with(newest) => (format!("{first}; and then {newest}"), *since_ms),
+            _ => (first.clone(), *since_ms),
+        });
+        let stuck = outage.or_else(|| self.stuck.as_ref().or(postponed).cloned());
         let sink = self.sink_at_work.now().filter(|(_, age)| age.as_millis() > slow_ms.into());
         let call = sink.map(|(sink, age)| (format!("sink `{sink}`"), age)).or_else(|| self.overdue_call(self.overdue));
-        let call = call.map(|(what, age)| (what, now_ms.saturating_sub(age.as_millis() as u64)));
-        let mut waits = Vec::from_iter(stuck.into_iter().chain(call));
+        let since = |(what, age): (String, Duration)| (what, now_ms.saturating_sub(age.as_millis() as u64));
+        let mut waits = Vec::from_iter(stuck.into_iter().chain(call.map(since)));
         // An effect or an upload that has failed for days must not hide what holds up all batches.
         if waits.is_empty() {
             let services =
                 self.outages.iter().map(|(name, since_ms)| (format!("the service that `{name}` calls"), *since_ms));
-            waits.extend(services.chain(self.upkeep.values().cloned()));
+            waits.extend(services.chain(self.upkeep.values().cloned()).chain(self.in_background().map(since)));
         }
         waits
     }
@@ -63,9 +67,17 @@ impl StatusSnapshot {
             .or_else(|| error.map(|(what, _)| format!("has an error in {what}")))
     }
 
-    /// Returns since when a server or space on a disk has been away.
-    pub(crate) fn away_since_ms(&self) -> Option<u64> {
-        self.away.iter().chain(self.upkeep.values()).map(|(_, since_ms)| *since_ms).min()
+    /// Returns what the own threads of sinks and sources wait for, and for how long.
+    fn in_background(&self) -> impl Iterator<Item = (String, Duration)> {
+        [&self.sink_at_work, &self.source_at_work].into_iter().flat_map(|at_work| at_work.waits().in_trouble())
+    }
+
+    /// Returns for how long a server or space on a disk has been away.
+    pub(crate) fn outage_ms(&self, now_ms: u64) -> u64 {
+        let failed = self.away.iter().chain(self.upkeep.values()).map(|(_, since_ms)| now_ms.saturating_sub(*since_ms));
+        let sink = self.sink_at_work.now().map(|(_, age)| age).filter(|age| *age >= self.overdue);
+        let calls = self.in_background().map(|(_, age)| age).chain(sink);
+        failed.chain(calls.map(|age| age.as_millis() as u64)).max().unwrap_or(0)
     }
 
     /// Returns what holds up a stop, as the end of a sentence.
@@ -95,7 +107,7 @@ impl StatusSnapshot {
             (silence > limit).then(|| (format!("the runtime of the calls of `{name}`"), silence))
         });
         let (what, silence) =
-            batch.or(runtime).or(source.filter(|_| self.away.is_none() && !self.source_at_work.awaits_server()))?;
+            batch.or(runtime).or(source.filter(|_| self.away.is_none() && !self.source_at_work.waits().is_any()))?;
         Some(format!("{what} has given no sign of life for {} s", silence.as_secs()))
     }
 
@@ -104,7 +116,7 @@ impl StatusSnapshot {
         let silence =
             Duration::from_millis(clock_ms.saturating_add_signed(self.offset_ms).saturating_sub(self.active_ms));
         let is_explained = self.stuck.is_some() || self.away.is_some() || self.sink_at_work.now().is_some();
-        let is_explained = is_explained || self.source_at_work.awaits_server();
+        let is_explained = is_explained || self.source_at_work.waits().is_any();
         self.hang(Instant::now()).is_some() || silence > HUNG && self.state == ContextState::Active && !is_explained
     }
 }
@@ -121,6 +133,10 @@ impl Lookout {
             while ended.recv_timeout(LOOK) == Err(RecvTimeoutError::Timeout) {
                 let shown = status.read();
                 let (away, overdue) = (shown.outage().cloned(), shown.overdue_call(shown.overdue));
+                let overdue = overdue.or_else(|| {
+                    let (what, age) = shown.in_background().find(|(_, age)| *age >= shown.overdue)?;
+                    Some((format!("the wait for {}", printable::line(&what)), age))
+                });
                 drop(shown);
                 match (&away, overdue) {
                     (None, None) => {
@@ -190,7 +206,7 @@ mod tests {
             });
             assert!(for_server(|| shown.hang(began + 4 * HUNG)).is_some());
         });
-        let awaits = || shown.source_at_work.awaits_server();
+        let awaits = || shown.source_at_work.waits().is_any();
         assert_eq!(shown.source_at_work.during("in".into(), || [for_server(awaits), awaits()]), [true, false]);
     }
 

@@ -34,6 +34,11 @@ pub(crate) struct Reporting {
     stop_failure: Option<Error>,
 }
 
+/// Returns the first line of an error, because the others may quote a record.
+fn headline(error: &str) -> String {
+    without_record(error).lines().take(1).collect()
+}
+
 impl Reporting {
     pub(crate) fn new(status: Arc<Status>, observer: Observer, bus: Arc<Bus>) -> Self {
         Reporting {
@@ -121,11 +126,14 @@ impl Reporting {
 
     /// Reports what is away. An outage keeps its beginning, and its first words about a part, because later errors often follow from it.
     pub(crate) fn away(&self, error: &Error, now_ms: u64) {
-        let what: String = without_record(&error.to_string()).lines().take(1).collect();
-        self.status.update(|shown| match &mut shown.away {
-            Some((first, _)) if first.split('`').nth(1) == what.split('`').nth(1) => {}
-            Some((first, _)) => *first = what,
-            None => shown.away = Some((what, now_ms)),
+        let what = headline(&error.to_string());
+        self.status.update(|shown| {
+            *shown.sink_at_work.waits().reason() = Some(what.clone());
+            match &mut shown.away {
+                Some((first, _)) if first.split('`').nth(1) == what.split('`').nth(1) => {}
+                Some((first, _)) => *first = what,
+                None => shown.away = Some((what, now_ms)),
+            }
         });
     }
 
@@ -196,9 +204,12 @@ impl Reporting {
         let reason = self.failure.as_ref().map_or("a graceful stop had no time for its batch".into(), Error::to_string);
         let took_ms = now_ms.saturating_sub(start_ms);
         self.status.update(|shown| shown.progress.recoveries += 1);
-        let why = without_record(&reason);
-        // An outage is one entry, however often it is tried.
-        let away_since_ms = self.status.read().away.as_ref().map(|(_, since_ms)| *since_ms);
+        let why = headline(&reason);
+        // An outage or a postponed batch is one entry, however often it is tried.
+        let away_since_ms = {
+            let shown = self.status.read();
+            shown.away.as_ref().or(shown.postponed.as_ref().map(|(_, why)| why)).map(|(_, since_ms)| *since_ms)
+        };
         let newest = self.history.entries().first().filter(|newest| newest.recovered);
         if away_since_ms.zip(newest).is_none_or(|(since_ms, newest)| newest.at_ms < since_ms) {
             self.remember(Entry { at_ms: start_ms, took_ms, recovered: true, replayed_batches, why });
