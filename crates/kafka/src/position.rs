@@ -31,6 +31,12 @@ pub(crate) fn cluster_hash(cluster_id: &str) -> u64 {
     xxhash_rust::xxh3::xxh3_64(cluster_id.as_bytes())
 }
 
+/// Returns the topics that a source with these positions has read last. Positions of other kinds of sources have none.
+pub(crate) fn topics_of(positions: &[PartitionPosition]) -> std::collections::BTreeSet<String> {
+    let all = decode_all(positions).unwrap_or_default().into_iter();
+    all.filter(|(.., position)| position.kind != Next::Parked).map(|(topic, ..)| topic).collect()
+}
+
 /// Meaning of [`Position::next`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Next {

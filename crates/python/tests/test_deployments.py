@@ -1,12 +1,13 @@
 """New versions of a cluster, savepoints, and the names of neighbours."""
 
 import signal
+from collections import namedtuple
 
 import millpond as mp
 import pytest
 from clusters import Site
 from conftest import until
-from test_connectors import produce
+from test_connectors import create, produce
 
 KEYS = "abcdefgh"
 
@@ -138,3 +139,124 @@ def test_an_application_with_the_transactional_id_of_another_is_refused(site, ne
         produce(site.brokers, site.input, KEYS)
         assert sorted(site.results(running, 8)) == [[key, 1] for key in KEYS]
         assert running.progress().recoveries == 0
+
+
+class Unfit:
+    def read_cursor(self, key):
+        raise mp.ConfigurationError("its table is missing")
+
+    def commit(self, transaction):
+        raise AssertionError("it is never fenced")
+
+
+def with_addition(site, app, addition=None):
+    globals()["Key"] = key = namedtuple("Key", "word region" if addition == "key" else "word", defaults=[""])
+    words = app.source("in", site.source())
+    site.write(words.map(key).running_count("counts").map(lambda pair: pair[1]))
+    if addition == "source":
+        site.write(app.source("more", mp.KafkaSource(site.brokers, f"{site.name}-typo")), "added")
+    elif addition == "sink":
+        words.sink("added", mp.TransactionalSink(Unfit))
+    elif addition == "fitting":
+        site.write(app.source("more", site.source()).running_count("more-counts"), "added")
+    return app
+
+
+UNFIT = {"key": "region", "source": "-typo does not exist", "sink": "its table is missing"}
+
+
+def test_a_version_with_other_keys_or_a_missing_topic_or_table_does_not_get_ready(site):
+    def version(name):
+        return with_addition(site, site.app(1, name, only=None, program_version=name), name).start()
+
+    def says(running, why):
+        with pytest.raises(mp.RetryError) as raised:
+            running.await_ready(0.2)
+        return why in str(raised.value)
+
+    produce(site.brokers, site.input, "a")
+    with version("old") as old:
+        site.results(old, 1)
+    with version("old") as old:
+        until("its task", old.tasks)
+        for addition, why in UNFIT.items():
+            with version(addition) as unfit:
+                until(why, lambda why=why: says(unfit, why))
+        with version("fitting") as fit:
+            fit.await_ready()
+            old.stop_gracefully()
+            produce(site.brokers, site.input, "a")
+            assert site.results(fit, 2) == [1, 2]
+
+
+@pytest.mark.parametrize("tasks", ["store", 1])
+def test_such_a_version_neither_fences_nor_ends_the_old_one(site, tasks):
+    def refuse_all():
+        for addition in "key", "source":
+            app = site.app(tasks, addition, "" if tasks == "store" else "-new")
+            if tasks == 1:
+                app.rescale_from(site.name, site.cluster(1))
+            with pytest.raises(mp.ConfigurationError, match=UNFIT[addition]), with_addition(site, app, addition).start() as unfit:
+                unfit.await_ready()
+
+    produce(site.brokers, site.input, "a")
+    with with_addition(site, site.app(tasks)).start() as old:
+        site.results(old, 1)
+    if tasks == 1:
+        refuse_all()
+    with with_addition(site, site.app(tasks)).start() as old:
+        if tasks == "store":
+            refuse_all()
+        produce(site.brokers, site.input, "a")
+        assert site.results(old, 2) == [1, 2]
+
+
+def test_changed_relay(site):
+    def run(app, topic, numbers, count):
+        def receive(position):
+            return (([number], number + 1) for number in range(position or 0, numbers))
+
+        site.write(app.source("in", mp.ReceiverSource(receive, through=topic and mp.KafkaTopic(site.brokers, topic))))
+        with app.start() as running:
+            site.results(running, count)
+        return {(raised.doubt, raised.is_allowed) for raised in running.doubts()}
+
+    create(site.brokers, other := f"{site.name}-other")
+    run(site.app(1), site.input, 1, 1)
+    rescaled = site.app(2, suffix="-by2")
+    rescaled.rescale_from(site.name, site.cluster(1))
+    for app, topic in (rescaled, other), (site.app(1), other), (site.app("directory"), None):
+        with pytest.raises(mp.ConfigurationError, match=f"changed_relay.*{site.input}"):
+            run(app, topic, 2, 2)
+    assert run(site.app(1), site.input, 2, 2) == set() and site.read() == [0, 1]
+    assert run(site.app(1, edition=1), other, 2, 4) == {("changed_relay", False)}
+    allowing = site.app("directory")
+    allowing.allow("changed_relay", "in")
+    assert run(allowing, None, 2, 6) == {("changed_relay", True)} and site.read() == [0, 1] * 3
+
+
+def test_a_store_does_not_begin_empty_in_the_place_of_a_cluster(site):
+    def start(tasks, disk):
+        app = site.app(tasks, disk)
+        app.source("in", site.source()).running_count("counts").served()
+        return app.start()
+
+    with start(1, "old") as running:
+        running.await_ready()
+    with pytest.raises(mp.ConfigurationError, match="has the checkpoints of a cluster"), start("store", "empty"):
+        pass
+
+
+def test_a_rescale_removes_an_operator_with_the_shuffles_that_millpond_has_named(site):
+    for stage, (_, app) in enumerate(site.growing(2, 3), 1):
+        produce(site.brokers, site.input, "a")
+        words = app.source("in", site.source())
+        site.write(words.running_count("counts"))
+        if stage == 1:
+            words.running_count("more")
+            words.map(lambda word: (word, 1)).to_table("rows").served()
+        else:
+            app.removed("more")
+            app.removed("rows")
+        with app.start() as running:
+            assert site.results(running, stage)[-1] == ["a", stage]

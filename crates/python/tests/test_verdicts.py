@@ -69,7 +69,9 @@ def test_committed_output_that_does_not_reach_its_store_is_a_wait(tmp_path):
         (tmp_path / "store").rename("aside")
         (tmp_path / "store").write_text("no directory")
         channel.push_blocking("a")
-        until("the verdict", lambda: verdict().startswith("Waiting for the store of sink `out`: ") and outage_seconds(running) > 0)
+        until(
+            "the verdict", lambda: verdict().startswith("Waiting for the store of sink `out`: ") and outage_seconds(running) > 0
+        )
         (tmp_path / "store").unlink()
         Path("aside").rename("store")
         until("its end", lambda: not verdict().startswith("Waiting") and outage_seconds(running) == 0)

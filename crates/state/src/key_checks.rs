@@ -105,10 +105,19 @@ impl OperatorShared {
             stored.map_or(Some(BTreeSet::new()), OperatorRecord::classes).filter(|classes| check(classes).is_ok());
         let (is_known, mut classes) = (noted.is_some(), noted.unwrap_or_default());
         if !is_known {
+            let mut has_rows = false;
             self.each_key(u64::MAX, |key| {
                 add_classes(key, &mut classes);
+                has_rows = true;
                 Ok(())
             })?;
+            // An operator that is only declared has no rows to show that the noted classes are gone.
+            classes.extend(
+                stored
+                    .filter(|stored| stored.keys > 0 && !has_rows)
+                    .and_then(OperatorRecord::classes)
+                    .unwrap_or_default(),
+            );
             check(&classes).map_err(|error| Error::new(ErrorKind::Mismatch, error.to_string()))?;
         }
         let (mut forms, mut members) = (BTreeSet::new(), BTreeSet::new());

@@ -39,6 +39,9 @@ impl<S: Source + ?Sized> Source for Box<S> {
     fn inherit(&self, former: super::FormerPositions<'_>) -> Result<Vec<super::PartitionPosition>> {
         (**self).inherit(former)
     }
+    fn check_start(&self, positions: &[super::PartitionPosition]) -> Result<()> {
+        (**self).check_start(positions)
+    }
     fn relays_pushes(&self) -> bool {
         (**self).relays_pushes()
     }

@@ -166,6 +166,12 @@ pub trait Source: Send + 'static {
         inherit::by_partition(former, &|partition| self.reads(partition))
     }
 
+    /// Fails if a start at these positions would. A new version calls this while the old one runs, so it must disturb nothing.
+    #[doc(hidden)]
+    fn check_start(&self, _positions: &[PartitionPosition]) -> Result<()> {
+        Ok(())
+    }
+
     /// Returns whether the records are pushes that have gone through a server, so that `processed` has to wait for its end.
     #[doc(hidden)]
     fn relays_pushes(&self) -> bool {

@@ -36,6 +36,12 @@ pub trait Relay: Send + Sync + 'static {
         true
     }
 
+    /// Returns the name of another relay, if a source with these positions has read that one last.
+    #[doc(hidden)]
+    fn former(&self, _positions: &[PartitionPosition]) -> Option<String> {
+        None
+    }
+
     /// Asks the server for all that a writer needs there, such as topics and rights, and changes nothing. Default: nothing.
     /// The argument is the application of an [exclusive](Relay::exclusive_writer) one.
     ///

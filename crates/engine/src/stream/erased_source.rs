@@ -47,6 +47,7 @@ erased! {
     replay(&Self) -> Replay;
     can_follow(&Self) -> bool;
     inherit(&Self, former: FormerPositions<'_>) -> Result<Vec<PartitionPosition>>;
+    check_start(&Self, positions: &[PartitionPosition]) -> Result<()>;
     seek(&Self, position: &[u8], to: SeekTo) -> Result<Vec<u8>>;
     needs(&Self, application: &str) -> Result<Vec<Need>>;
     next_time(&Self) -> Option<NextTime>;

@@ -54,6 +54,9 @@ pub(crate) trait AnySource: Send {
     fn inherit(&self, _: FormerPositions<'_>) -> Result<Vec<PartitionPosition>> {
         Err(Error::configuration("it cannot continue with another number of tasks"))
     }
+    fn check_start(&self, _: &[PartitionPosition]) -> Result<()> {
+        Ok(())
+    }
     fn needs(&self, _application: &str) -> Result<Vec<Need>> {
         Ok(Vec::new())
     }
@@ -183,6 +186,9 @@ impl AnySource for Guarded {
     }
     fn inherit(&self, former: FormerPositions<'_>) -> Result<Vec<PartitionPosition>> {
         self.source.ask(Place::SourceStart, |source| source.inherit(former)).map_err(broken)?
+    }
+    fn check_start(&self, positions: &[PartitionPosition]) -> Result<()> {
+        self.source.ask(Place::SourceStart, |source| source.check_start(positions))?
     }
     fn seek(&self, position: &[u8], to: SeekTo) -> Result<Vec<u8>> {
         self.source.ask(Place::SourceStart, |source| source.seek(position, to))?

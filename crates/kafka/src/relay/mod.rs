@@ -15,7 +15,7 @@ use self::exclusive::ExclusiveWriter;
 use self::shared::SharedWriter;
 use crate::native::Right;
 use crate::needs::Checklist;
-use crate::position::decode_all;
+use crate::position::{decode_all, topics_of};
 use crate::purpose::CURSOR_TOPIC;
 use crate::settings::Settings;
 use crate::source::{CURSOR_TOPIC_SUFFIX, KafkaSource};
@@ -85,6 +85,10 @@ impl Relay for KafkaTopic {
 
     fn has_positions(&self, positions: &[PartitionPosition]) -> bool {
         positions.is_empty() || positions.iter().any(|one| decode_all(std::slice::from_ref(one)).is_ok())
+    }
+
+    fn former(&self, positions: &[PartitionPosition]) -> Option<String> {
+        Some(topics_of(positions)).filter(|topics| !topics.contains(&self.name))?.pop_first()
     }
 
     fn shared_writer(&self) -> Box<dyn RelayWriter> {

@@ -73,6 +73,10 @@ impl<D: Decode> Source for KafkaSource<D> {
         by_partition(former, &|partition| self.reads(partition))
     }
 
+    fn check_start(&self, positions: &[PartitionPosition]) -> Result<()> {
+        self.options.check_new_topics(&crate::position::topics_of(positions))
+    }
+
     fn seek(&self, position: &[u8], to: millpond_connector::source::SeekTo) -> Result<Vec<u8>> {
         Ok(crate::position::Position::decode(position)?.moved(to)?.encode())
     }

@@ -208,6 +208,11 @@ impl<T, R> Through<T, R> {
         former.map(|former| vec![former]).or_else(|| start.positions.take_if(|all| !self.relay.has_positions(all)))
     }
 
+    fn doubt_relay(&self, positions: &[PartitionPosition]) -> Result<()> {
+        let doubt = |topic| Doubt::CHANGED_RELAY.raise(format_args!("its records have gone through topic {topic}"));
+        self.relay.former(positions).map_or(Ok(()), doubt)
+    }
+
     fn reader(&self) -> MutexGuard<'_, Box<dyn Source<Item = OwnedRecord>>> {
         self.reader.lock().unwrap_or_else(PoisonError::into_inner)
     }
@@ -290,6 +295,11 @@ impl<T: Send + 'static, R: 'static> Source for Through<T, R> {
         Ok(self.reader().inherit(former)?.into_iter().chain(first).collect())
     }
 
+    fn check_start(&self, positions: &[PartitionPosition]) -> Result<()> {
+        self.doubt_relay(positions)?;
+        self.reader().check_start(positions)
+    }
+
     fn relays_pushes(&self) -> bool {
         self.channel.is_some()
     }
@@ -325,6 +335,7 @@ impl<T: Send + 'static, R: 'static> Source for Through<T, R> {
             events: start.events.clone(),
             ..start
         };
+        self.doubt_relay(start.positions.as_deref().unwrap_or_default())?;
         self.reader().start(start)?;
         self.receiver().as_mut().map_or(Ok(()), |receiver| receiver.start_through(&*self.relay, of_receiver))
     }

@@ -10,9 +10,10 @@ use crate::engine::base::manifest::Manifest;
 use crate::engine::base::routes::Routes;
 use crate::engine::context::described;
 use crate::engine::stored::checkpoints::Checkpoints;
-use crate::engine::stored::directory::path_of;
+use crate::engine::stored::directory::{TRIAL, path_of};
 use crate::engine::stored::fit;
 use crate::engine::stored::record::TaskHistory;
+use crate::engine::stored::rescale::NewSinks;
 use crate::stream::{Graph, Replace};
 use millpond_connector::error::{Error, ErrorKind, Result};
 
@@ -91,7 +92,8 @@ impl RunningCluster {
         note: fn(&mut State) -> &mut Option<Result<(), String>>,
     ) {
         loop {
-            let outcome = attempt(self).map_err(|error| error.to_string());
+            // The reason becomes part of a sentence.
+            let outcome = attempt(self).map_err(|error| error.to_string().lines().take(1).collect::<String>());
             let before = self.0.update(|state| note(state).replace(outcome.clone()));
             let Err(error) = outcome else { return };
             if before.is_none() {
@@ -134,8 +136,13 @@ impl RunningCluster {
         }
         routes.translate(&mut settings, &parts);
         let directory = path_of(&tasks.settings)?;
-        fit::check_program(&stored, &parts, &settings, &directory)?;
-        check_steps(&tasks.storage, &tasks.settings.application, &routes, &parts, &directory)
+        let earlier = fit::check_program(&stored, &parts, &settings, &directory)?;
+        check_steps(&tasks.storage, &tasks.settings.application, &routes, &parts, &directory)?;
+        let of_shuffles = Vec::from_iter(parts.inboxes.iter().map(|inbox| format!("{}.out", inbox.shuffle)));
+        let is_added = |name: &str| parts.fingerprint.0.contains_key(name) && !earlier.0.contains_key(name);
+        parts.sinks.retain(|sink| is_added(&sink.name) && !of_shuffles.iter().any(|name| **name == *sink.name));
+        // The program may take over the output of another application.
+        NewSinks::take(&storage.task, &mut parts).check(manifest.deployment, &|_| true, &directory.join(TRIAL))
     }
 
     fn try_store(&self) -> Result<()> {

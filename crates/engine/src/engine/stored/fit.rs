@@ -98,7 +98,23 @@ pub(crate) fn check_program(
     check_types(stored, parts, settings, directory)?
         .iter()
         .try_for_each(|left| check_removable(left, settings, &undone, PLACE))?;
+    check_sources(&manifest, parts)?;
     Ok(manifest.fingerprint)
+}
+
+/// Asks the sources whether they could start after this checkpoint. The start itself creates the topics of shuffles.
+pub(crate) fn check_sources(manifest: &Manifest, parts: &GraphParts) -> Result<()> {
+    for source in parts.sources.iter().filter(|source| !is_shuffle(source.name(), parts)) {
+        let (name, positions) = (source.name(), manifest.positions_of(source.name()).map_or(&[][..], Vec::as_slice));
+        // The start raises the doubts again.
+        let (checked, _) = parts.doubts.at(name.clone()).watch(|| source.check_start(positions));
+        checked.map_err(|error| error.context(format!("source `{name}`")))?;
+    }
+    Ok(())
+}
+
+pub(crate) fn is_shuffle(name: &str, parts: &GraphParts) -> bool {
+    parts.inboxes.iter().any(|inbox| inbox.shuffle == name)
 }
 
 /// Opens the operators on a state that has the stored types and no rows. Returns the stored ones that are left.

@@ -20,7 +20,7 @@ use millpond_connector::controls;
 use millpond_connector::doubt::Doubt;
 use millpond_connector::error::{Error, ErrorKind, Result};
 use millpond_connector::log::{BatchLog, BatchPlan, LogEntry, WholePlan};
-use millpond_connector::source::BlockId;
+use millpond_connector::source::{BlockId, Replay};
 use millpond_connector::time::BatchTime;
 
 /// Interval between attempts to append a plan while the disk is full.
@@ -309,6 +309,7 @@ pub(super) fn apply_program(
     let mut was_renamed = names.apply(manifest, state);
     let mut absent = names.absent(manifest, state)?;
     absent.sinks.retain(|sink| sink.name != additions::NAME);
+    was_renamed |= leave_relays(manifest, parts)?;
     if parts.is_divided {
         let stored = Routes::stored(manifest)?;
         // Before its first run, a task has at most what a rescale has divided for this program.
@@ -328,6 +329,24 @@ pub(super) fn apply_program(
     rules::check_settings(&manifest.fingerprint, &parts.fingerprint)?;
     rules::check_interval(&parts.windows, stretches, manifest.interval_ms, settings.interval_ms())?;
     Ok((absent, was_renamed))
+}
+
+/// Drops the offsets of the channels and receivers that have no topic any more. Returns whether there are any.
+fn leave_relays(manifest: &mut Manifest, parts: &GraphParts) -> Result<bool> {
+    let has_left = |name: &str| {
+        [&manifest.fingerprint, &parts.fingerprint].map(|program| program.kind_of(name) == Some("kafka"))
+            == [true, false]
+            && parts.sources.iter().any(|source| **source.name() == *name && source.replay() == Replay::FromLog)
+    };
+    let mut has_changed = false;
+    for source in manifest.sources.iter_mut().filter(|source| has_left(&source.name)) {
+        if let Some(one) = source.positions.take().into_iter().flatten().find(|one| !one.is_answer()) {
+            let detail = format!("its records have gone through partition {}", one.partition);
+            parts.doubts.at(&*source.name).raise(Doubt::CHANGED_RELAY, 1, detail)?;
+            has_changed = true;
+        }
+    }
+    Ok(has_changed)
 }
 
 /// Appends entries, and waits until all are durable. They share a few syncs.

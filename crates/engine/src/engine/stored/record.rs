@@ -189,7 +189,7 @@ impl TaskHistory {
         let Some(successor) = self.newest.as_ref().and_then(|newest| newest.successor.as_ref()) else { return Ok(()) };
         Err(Error::configuration(format!(
             "application `{successor}` has continued {task}, which cannot run again. To go back, start a third one that rescales from \
-             `{successor}`"
+             `{successor}`. If that has never committed, start this program with its id, its cluster and its rescale_from"
         )))
     }
 

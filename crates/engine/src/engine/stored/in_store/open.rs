@@ -53,6 +53,7 @@ impl<'a> Opening<'a> {
         let (local, seen) = (self.local()?, self.objects.newest(&self.objects.list()?)?.record);
         // A start that is refused leaves the running process alone.
         self.check(&seen, local.as_ref())?;
+        self.check_no_cluster(&seen)?;
         self.check_program(&seen, parts)?;
         let listed = self.objects.fence()?;
         let mut head = self.objects.newest(&listed)?;
@@ -153,6 +154,20 @@ impl<'a> Opening<'a> {
             }
             _ => return Ok(()),
         }))
+    }
+
+    /// Refuses to begin a log beside checkpoints. A cluster has its log elsewhere, so neither would learn of the other.
+    fn check_no_cluster(&self, record: &TaskRecord) -> Result<()> {
+        if record.deployment != [0; 16]
+            || self.objects.files().list(|name| batch_of(name).is_some())?.is_empty()
+            || mark::is_alone(&self.objects.store, &self.settings.application)?
+        {
+            return Ok(());
+        }
+        Err(Error::configuration(format!(
+            "{} has the checkpoints of a cluster. To leave a cluster of one task, start with its directory and an empty store",
+            self.objects.root()
+        )))
     }
 
     fn check_program(&self, record: &TaskRecord, parts: &GraphParts) -> Result<()> {

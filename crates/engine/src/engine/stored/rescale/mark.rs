@@ -3,6 +3,7 @@
 //! A process without `rescale_from` would otherwise begin a task with no state, and read its input a second time.
 
 use std::path::PathBuf;
+use std::sync::Arc;
 
 use crate::engine::stored::checkpoints::Checkpoints;
 use millpond_connector::cluster::TaskStorage;
@@ -21,7 +22,11 @@ pub(crate) fn write_alone(store: &dyn FileStore, application: &str) -> Result<()
 }
 
 pub(crate) fn has_run_alone(storage: &TaskStorage) -> Result<bool> {
-    Ok(Checkpoints::new(&storage.checkpoints).read(&path_of(&storage.task.application))?.as_deref() == Some(ALONE))
+    is_alone(&storage.checkpoints, &storage.task.application)
+}
+
+pub(crate) fn is_alone(store: &Arc<dyn FileStore>, application: &str) -> Result<bool> {
+    Ok(Checkpoints::new(store).read(&path_of(application))?.as_deref() == Some(ALONE))
 }
 
 pub(super) fn exists(storage: &TaskStorage) -> Result<bool> {

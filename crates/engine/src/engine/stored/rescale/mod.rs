@@ -154,6 +154,7 @@ impl Predecessor {
             if old.iter().all(|old| !old.is_sealed) {
                 let check = |(number, old)| assemble::check_in_flight(&self.storage_of(number), old, program, &scratch);
                 (0..).zip(&old).try_for_each(check)?;
+                super::fit::check_sources(&old[0].manifest, program.parts)?;
                 self.check_sinks(&old[0], &scratch)?;
             }
             self.copy_shared_files(storage, program.parts)?;

@@ -105,7 +105,7 @@ pub(super) fn newest(storage: &TaskStorage, history: &TaskHistory, successor: &s
     let newest = history.newest.clone().ok_or_else(|| has_not_run(storage))?;
     if let Some(other) = newest.successor.as_ref().filter(|other| *other != successor) {
         return Err(Error::configuration(format!(
-            "application `{other}` has continued {} already. Rescale from `{other}` instead; or, if that has never started, \
+            "application `{other}` has continued {} already. Rescale from `{other}` instead, which has only the savepoints that were made of it; or, if that has never started, \
              give this application its id",
             storage.task
         )));

@@ -11,7 +11,7 @@ use crate::engine::base::routes::Routes;
 use crate::engine::base::rules;
 use crate::engine::base::settings::{SHARDS, Settings};
 use crate::engine::stored::directory::{partitions_of, path_of};
-use crate::engine::stored::fit;
+use crate::engine::stored::fit::{self, is_shuffle};
 use crate::stream::{GraphParts, Home, PROGRESS, Share, is_dispensable};
 use millpond_connector::cluster::{Task, task_of_shard};
 use millpond_connector::error::{Error, Result};
@@ -106,13 +106,11 @@ fn is_replicated(name: &str, parts: &GraphParts) -> bool {
     parts.replicated.iter().any(|known| **known == *name)
 }
 
-fn is_shuffle(name: &str, parts: &GraphParts) -> bool {
-    parts.inboxes.iter().any(|inbox| inbox.shuffle == name)
-}
-
 /// Refuses a program that cannot continue the old tasks.
 pub(super) fn check(old: &[OldTask], settings: &Settings, program: Program<'_>) -> Result<()> {
-    let (parts, is_removed) = (program.divided, |name: &str| fit::is_removed(name, settings));
+    let (parts, mut with_shuffles) = (program.divided, settings.clone());
+    Routes::stored(&old[0].manifest)?.translate(&mut with_shuffles, parts);
+    let is_removed = |name: &str| fit::is_removed(name, &with_shuffles);
     let mut types = BTreeMap::new();
     for task in old {
         // The start would refuse these too, but only after the old application is sealed.

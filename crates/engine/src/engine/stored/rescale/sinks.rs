@@ -12,7 +12,7 @@ use millpond_connector::sink::{Shared, SinkStart};
 use super::{OldTask, Predecessor};
 use crate::stream::{GraphParts, SinkEntry};
 
-/// The sinks of the first new task, from a description that does not run.
+/// Sinks that a task has never written to, from a description that does not run.
 pub(crate) struct NewSinks {
     task: Task,
     entries: Vec<SinkEntry>,
@@ -25,38 +25,53 @@ impl NewSinks {
         let (entries, doubts) = (std::mem::take(&mut parts.sinks), parts.doubts.clone());
         NewSinks { task: task.clone(), entries, shared: Arc::default(), doubts }
     }
-}
 
-impl Predecessor {
-    /// Fails if a sink would refuse the start of its task.
-    pub(super) fn check_sinks(&self, old: &OldTask, scratch: &Path) -> Result<()> {
-        let mut unchecked = self.sinks.lock().unwrap_or_else(PoisonError::into_inner);
-        let Some(NewSinks { task, entries, shared, doubts }) = &mut *unchecked else { return Ok(()) };
-        for SinkEntry { name, sink, .. } in entries {
+    /// Fails if a sink would refuse the start of its task, or has a cursor whose deployment is not `is_own`. Otherwise closes them.
+    pub(crate) fn check(
+        &mut self,
+        deployment: [u8; 16],
+        is_own: &dyn Fn([u8; 16]) -> bool,
+        scratch: &Path,
+    ) -> Result<()> {
+        for SinkEntry { name, sink, .. } in &mut self.entries {
             let start = SinkStart {
                 name: name.to_string(),
-                application: task.id(),
-                deployment: self.deployment(task, old.manifest.deployment),
+                application: self.task.id(),
+                deployment,
                 run: [0; 16],
                 epoch: 0,
                 remembered: Vec::new(),
                 directory: scratch.join("sinks").join(&**name),
-                shared: shared.clone(),
+                shared: self.shared.clone(),
                 buffer_bytes: 1 << 20,
             };
             let read = || sink.call(Place::SinkReadCursor, |sink| sink.read_cursor(&start))?;
             // The start raises the doubts again.
-            let (cursor, _) = doubts.at(name.clone()).watch(read);
+            let (cursor, _) = self.doubts.at(name.clone()).watch(read);
             let cursor = cursor.map_err(|error| error.context(format!("sink `{name}`")))?;
-            // Another process may have started the task meanwhile.
-            if cursor.is_some_and(|cursor| !self.is_continued_by(task, cursor.deployment)) {
+            if cursor.is_some_and(|cursor| !is_own(cursor.deployment)) {
                 return Err(Error::configuration(format!(
                     "sink `{name}` has the output of another application, and this one is new to its sinks. Give it a place of its own, \
                      such as a new prefix"
                 )));
             }
         }
-        let mut entries = unchecked.take().into_iter().flat_map(|sinks| sinks.entries);
-        entries.try_for_each(|mut entry| entry.sink.call(Place::SinkClose, |sink| sink.close()))
+        self.entries.drain(..).try_for_each(|mut entry| entry.sink.call(Place::SinkClose, |sink| sink.close()))
+    }
+}
+
+impl Predecessor {
+    pub(super) fn check_sinks(&self, old: &OldTask, scratch: &Path) -> Result<()> {
+        let mut unchecked = self.sinks.lock().unwrap_or_else(PoisonError::into_inner);
+        let Some(sinks) = &mut *unchecked else { return Ok(()) };
+        let task = sinks.task.clone();
+        // Another process may have started the task meanwhile.
+        sinks.check(
+            self.deployment(&task, old.manifest.deployment),
+            &|found| self.is_continued_by(&task, found),
+            scratch,
+        )?;
+        *unchecked = None;
+        Ok(())
     }
 }
