@@ -55,7 +55,7 @@ pub(super) struct AnyType {
 impl AnyType {
     pub(super) fn of<T: Serialize + DeserializeOwned>() -> Self {
         let shape = Shape::of::<T>();
-        shape.registration.call_once(super::trace::written::register::<T>);
+        super::trace::written::register::<T>(shape);
         AnyType { shape, decode: |bytes, lend| lend(&&super::decode_either::<T>(bytes)?) }
     }
 

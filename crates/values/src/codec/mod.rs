@@ -158,9 +158,14 @@ fn decode_either<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, Failure> {
 fn decode_bincode<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, Failure> {
     match bincode::serde::decode_from_slice::<T, _>(bytes, CONFIG) {
         Ok((value, used)) if used == bytes.len() => Ok(value),
-        Ok((_, used)) => Err(Failure::new(format_args!("it ends after {used} bytes, but {} were stored", bytes.len()))),
+        Ok((_, used)) => Err(ends_early(used, bytes.len())),
         Err(source) => Err(Failure::new(source)),
     }
+}
+
+#[cold]
+fn ends_early(used: usize, stored: usize) -> Failure {
+    Failure::new(format_args!("it ends after {used} bytes, but {stored} were stored"))
 }
 
 /// Turns bincode into CBOR if the type has decimals, which bincode writes but cannot read.

@@ -89,17 +89,20 @@ pub(super) struct Reader<'a>(pub(super) &'a mut Tracer);
 
 impl Reader<'_> {
     fn see<'de, V: Visitor<'de>>(&mut self, node: Node) {
+        self.see_named(node, type_name::<V>(), type_name::<V::Value>());
+    }
+
+    fn see_named(&mut self, node: Node, visitor: &'static str, value: &'static str) {
         // A visitor of the program can read any format.
-        let is_own = ["chrono::", "uuid::", "jiff::"]
-            .iter()
-            .any(|path| type_name::<V>().trim_start_matches('<').starts_with(path));
+        let is_own =
+            ["chrono::", "uuid::", "jiff::"].iter().any(|path| visitor.trim_start_matches('<').starts_with(path));
         let meaning = match node {
-            Node::Leaf("String" | "bytes") if is_own => names::meaning(type_name::<V::Value>()),
+            Node::Leaf("String" | "bytes") if is_own => names::meaning(value),
             Node::Tuple(2) => names::meaning(self.0.names.expected).filter(|name| *name == "@duration"),
             _ => None,
         };
         self.0.structure.meanings.extend(meaning.map(|name| (self.0.place.clone(), name)));
-        self.0.names.visit(type_name::<V>(), type_name::<V::Value>());
+        self.0.names.visit(visitor, value);
         self.0.see(node);
     }
 
@@ -309,7 +312,7 @@ fn named_fields<'de, V: Visitor<'de>>(tracer: &mut Tracer, names: usize, visitor
             (visitor.visit_seq(&mut parts), parts.next)
         }
     };
-    let refused = outcome.as_ref().err().copied();
+    let refused = if let Err(refused) = &outcome { Some(*refused) } else { None };
     if finds_alias(tracer, refused, count, names) { Err(Refused::Again) } else { outcome }
 }
 
@@ -373,13 +376,19 @@ impl<'a> Parts<'a> {
         Parts { tracer, next: 0, count, is_array: false }
     }
 
-    fn read<'de, S: DeserializeSeed<'de>>(&mut self, seed: S) -> Result<S::Value, Refused> {
+    /// Returns the number of the next part, unless it is blocked.
+    fn advance(&mut self, expected: &'static str) -> Option<usize> {
         let number = if self.is_array { 0 } else { self.next };
         self.next += 1;
         if self.tracer.is_blocked(number) {
-            return Err(Refused::Blocked);
+            return None;
         }
-        self.tracer.names.expected = type_name::<S::Value>();
+        self.tracer.names.expected = expected;
+        Some(number)
+    }
+
+    fn read<'de, S: DeserializeSeed<'de>>(&mut self, seed: S) -> Result<S::Value, Refused> {
+        let Some(number) = self.advance(type_name::<S::Value>()) else { return Err(Refused::Blocked) };
         self.tracer.part(number, |tracer| seed.deserialize(Reader(tracer)))
     }
 }

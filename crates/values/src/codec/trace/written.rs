@@ -2,7 +2,6 @@
 //!
 //! They can differ from those that are read, so this module serializes the values that a trace generates.
 
-use std::any::type_name;
 use std::collections::BTreeMap;
 use std::sync::{Mutex, PoisonError, RwLock};
 
@@ -18,10 +17,13 @@ use crate::walk::{About, Group, Kind, Label, Outcome, Scalar, Visit, walk};
 static WAITING: Mutex<Vec<(&str, Read)>> = Mutex::new(Vec::new());
 static FIELDS: RwLock<BTreeMap<&str, &[&str]>> = RwLock::new(BTreeMap::new());
 
-/// Makes the structs in `T` known to [`traced_fields`].
-pub(in crate::codec) fn register<T: Serialize + DeserializeOwned>() {
-    let read: Read = |reader| T::deserialize(reader).map(|value| _ = visit(&value));
-    WAITING.lock().unwrap_or_else(PoisonError::into_inner).push((type_name::<T>(), read));
+/// Makes the structs in `T`, which has this shape, known to [`traced_fields`].
+pub(in crate::codec) fn register<T: Serialize + DeserializeOwned>(shape: &Shape) {
+    register_once(shape, |reader| T::deserialize(reader).map(|value| _ = visit(&value)));
+}
+
+fn register_once(shape: &Shape, read: Read) {
+    shape.registration.call_once(|| WAITING.lock().unwrap_or_else(PoisonError::into_inner).push((shape.name, read)));
 }
 
 /// Returns the fields that a struct can write, if it is part of a stored type for which a value can be generated.
@@ -39,8 +41,8 @@ pub fn traced_fields(name: &str) -> Option<&'static [&'static str]> {
 
 fn visit<T: Serialize + ?Sized>(value: &T) -> Outcome<()> {
     let mut collector = Collector::default();
-    walk(value, &mut collector)?;
-    collector.finish()
+    let walked = walk(value, &mut collector);
+    collector.finish(walked)
 }
 
 #[derive(Default)]
@@ -52,7 +54,8 @@ struct Collector {
 }
 
 impl Collector {
-    fn finish(self) -> Outcome<()> {
+    fn finish(self, walked: Outcome<()>) -> Outcome<()> {
+        walked?;
         let Some(fields) = self.fields else { return Ok(()) };
         for name in self.types.iter().map(|name| name.trim_start_matches('&')) {
             let of = ["alloc::boxed::Box<", "alloc::sync::Arc<"].iter().find_map(|pointer| inside(pointer, name));
