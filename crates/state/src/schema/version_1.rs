@@ -4,28 +4,30 @@
 
 use millpond_connector::codec::Shape;
 use serde::de::DeserializeOwned;
-use serde_reflection::{ContainerFormat, Error, Format, Registry, Samples, Tracer, TracerConfig, VariantFormat};
+use serde_reflection::{
+    ContainerFormat, Deserializer, Error, Format, FormatHolder, Registry, Samples, Tracer, TracerConfig, VariantFormat,
+};
 use std::collections::BTreeSet;
 
 /// Maximum number of times that a type is traced to find all variants of its enums. Each trace finds one.
 const TRACE_LIMIT: usize = 4096;
 
+/// Deserializes a type, and returns whether that has succeeded.
+type Read = fn(Deserializer<'_, '_>) -> bool;
+
 /// Returns the text of `T`: its name if it cannot be traced.
 pub(super) fn describe<T: DeserializeOwned>() -> String {
-    describe_any(std::any::type_name::<T>(), |tracer, samples| match tracer.trace_type::<T>(samples) {
-        Ok((format, _)) => Some(format),
-        Err(_) => None,
-    })
+    describe_any(std::any::type_name::<T>(), |deserializer| T::deserialize(deserializer).is_ok())
 }
 
-fn describe_any(name: &str, once: fn(&mut Tracer, &Samples) -> Option<Format>) -> String {
-    match millpond_connector::guard::caught(|| trace(once)) {
+fn describe_any(name: &str, read: Read) -> String {
+    match millpond_connector::guard::caught(|| trace(read)) {
         Ok(Some((root, registry))) => Shape::shortened(describe_format(&root, &registry)),
         _ => Shape::name_only(name),
     }
 }
 
-fn trace(once: fn(&mut Tracer, &Samples) -> Option<Format>) -> Option<(Format, Registry)> {
+fn trace(read: Read) -> Option<(Format, Registry)> {
     let samples = Samples::new();
     let mut missing: Vec<String> = Vec::new();
     let mut rounds = 1;
@@ -37,10 +39,10 @@ fn trace(once: fn(&mut Tracer, &Samples) -> Option<Format>) -> Option<(Format, R
             for name in &missing {
                 let _ = tracer.check_incomplete_enum(name);
             }
-            root = Some(once(&mut tracer, &samples)?);
+            root = Some(trace_root(read, &mut tracer, &samples)?);
         }
         let mut root = root?;
-        serde_reflection::FormatHolder::normalize(&mut root).ok()?;
+        root.normalize().ok()?;
         match tracer.registry() {
             Ok(registry) => return Some((root, registry)),
             Err(Error::MissingVariants(names)) => {
@@ -51,6 +53,20 @@ fn trace(once: fn(&mut Tracer, &Samples) -> Option<Format>) -> Option<(Format, R
                 rounds *= 2;
             }
             Err(_) => return None,
+        }
+    }
+}
+
+/// Does the same as [`Tracer::trace_type`], which would be compiled for each type.
+fn trace_root(read: Read, tracer: &mut Tracer, samples: &Samples) -> Option<Format> {
+    loop {
+        let mut format = Format::unknown();
+        if !read(Deserializer::new(tracer, samples, &mut format)) {
+            return None;
+        }
+        format.reduce();
+        if !matches!(&format, Format::TypeName(name) if tracer.check_incomplete_enum(name).is_some()) {
+            return Some(format);
         }
     }
 }
