@@ -166,7 +166,7 @@ impl<'a, T> Chunks<'a, T> {
     #[cold]
     pub fn failed(&mut self, reason: BoxError, record: impl FnOnce(&BoxError) -> MalformedRecord) -> Result<()> {
         if Error::says_later(&reason) {
-            return Err(Error::of_function(format!("{}: the decoder has to wait", record(&reason).origin), reason));
+            return Err(has_to_wait(record(&reason), reason));
         }
         self.reject(|| record(&reason))
     }
@@ -269,6 +269,10 @@ impl<'a, T> Chunks<'a, T> {
         self.total += self.chunk.len() as u64;
         self.out.records(std::mem::replace(&mut self.chunk, chunk()))
     }
+}
+
+fn has_to_wait(record: MalformedRecord, reason: BoxError) -> Error {
+    Error::of_function(format!("{}: the decoder has to wait", record.origin), reason)
 }
 
 #[cold]
