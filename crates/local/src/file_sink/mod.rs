@@ -148,41 +148,12 @@ impl<E: Send + 'static> FileSink<E> {
         self.directory.join(OWN)
     }
 
-    /// Finishes the renames of the last commit, and deletes uncommitted output.
-    fn settle(&self, committed: Option<&Committed>) -> Result<()> {
-        let own = self.own();
-        cursor_file::unstage(&own)?;
-        let promised = committed.map_or(&[][..], |committed| &committed.staged);
-        let open = committed.and_then(|committed| committed.open);
-        open.iter().try_for_each(|open| roll::cut(&own, open))?;
-        for name in promised.iter().copied().chain(open.map(|open| open.first)).map(name_of) {
-            let (staged, finished) = (own.join(&name), self.directory.join(&name));
-            if staged.exists() {
-                if finished.exists() {
-                    return Err(occupied(&finished));
-                }
-                rename(&staged, &finished)?;
-            }
-        }
-        if !promised.is_empty() || open.is_some() {
-            // Needed even if an earlier process did the renames, because it may have died before syncing them.
-            sync_directory(&self.directory)?;
-        }
-        for entry in fs::read_dir(&own).map_err(|error| failed("list", &own, error))? {
-            let entry = entry.map_err(|error| failed("list", &own, error))?;
-            if entry.file_name().as_encoded_bytes().starts_with(BATCH.as_bytes()) {
-                delete(&entry.path())?;
-            }
-        }
-        sync_directory(&own)
-    }
-
     /// Gives readers what is committed of a directory that collects batches.
     fn end_roll(&mut self) -> Result<()> {
         let Some(roll) = self.roll.as_mut().filter(|_| self.lock.is_some()) else { return Ok(()) };
         roll.growing = None;
         cursor_file::sync(&self.own())?;
-        self.settle(cursor_file::read(&self.own())?.as_ref())
+        settle(&self.directory, cursor_file::read(&self.own())?.as_ref())
     }
 
     /// Error for a sink that has committed to the directory `before`, but finds no cursor now. Raised before anything
@@ -235,6 +206,35 @@ impl<E: Send + 'static> FileSink<E> {
         let message = format!("{}: `{call}` was called while the output is {:?}", self.describe(), self.output);
         Error::new(ErrorKind::Program, message)
     }
+}
+
+/// Finishes the renames of the last commit, and deletes uncommitted output.
+fn settle(directory: &Path, committed: Option<&Committed>) -> Result<()> {
+    let own = directory.join(OWN);
+    cursor_file::unstage(&own)?;
+    let promised = committed.map_or(&[][..], |committed| &committed.staged);
+    let open = committed.and_then(|committed| committed.open);
+    open.iter().try_for_each(|open| roll::cut(&own, open))?;
+    for name in promised.iter().copied().chain(open.map(|open| open.first)).map(name_of) {
+        let (staged, finished) = (own.join(&name), directory.join(&name));
+        if staged.exists() {
+            if finished.exists() {
+                return Err(occupied(&finished));
+            }
+            rename(&staged, &finished)?;
+        }
+    }
+    if !promised.is_empty() || open.is_some() {
+        // Needed even if an earlier process did the renames, because it may have died before syncing them.
+        sync_directory(directory)?;
+    }
+    for entry in fs::read_dir(&own).map_err(|error| failed("list", &own, error))? {
+        let entry = entry.map_err(|error| failed("list", &own, error))?;
+        if entry.file_name().as_encoded_bytes().starts_with(BATCH.as_bytes()) {
+            delete(&entry.path())?;
+        }
+    }
+    sync_directory(&own)
 }
 
 /// Prefix of what a file sink stores in the checkpoint. The path of its directory follows.
@@ -337,7 +337,7 @@ impl<E: Send + 'static> Sink for FileSink<E> {
             sync_above(&own)?;
         }
         cursor_file::sync(&own)?;
-        self.settle(committed.as_ref())?;
+        settle(&self.directory, committed.as_ref())?;
         self.rename_to_sync = false;
         Ok(committed.map(|committed| committed.cursor))
     }

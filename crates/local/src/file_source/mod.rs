@@ -361,26 +361,18 @@ impl<T: Send + 'static> Source for FileSource<T> {
 
     fn read(&mut self, plan: &Plan) -> Result<Vec<Arc<dyn SourcePartition<T>>>> {
         let Some(&version) = plan.read.first() else { return Ok(Vec::new()) };
-        let (running, Settings { on_malformed, on_lost, .. }) = (self.running.as_ref(), &self.settings);
-        let losses = running.filter(|_| *on_lost == DataLoss::Skip).map(|running| running.report.losses.clone());
-        let (place, on_malformed) = (self.place.clone(), *on_malformed);
+        let reading = reading(&self.place, &self.format, &self.settings, self.running.as_ref());
         if version >= plan::VERSION {
-            let parked = running.map(|running| running.parked.clone()).unwrap_or_default();
-            let has_refused = running.map(|running| running.has_refused.clone()).unwrap_or_default();
-            let (format, decoder) = (self.format.clone(), self.decoder.clone());
-            let partitions = Reading { place, format, decoder, on_malformed, losses, parked, has_refused }
-                .partitions(plan::decode(&plan.read)?);
-            return Ok(partitions.into_iter().map(|partition| marked::wrap(partition, self.marker)).collect());
+            return Ok(reading.partitions(plan::decode(&plan.read)?, &self.decoder, self.marker));
         }
         let decoder = self.record_decoder.as_ref().ok_or_else(|| {
             Error::configuration("an earlier release has planned this batch as lines. Start once with the former decoder, and stop gracefully")
         })?;
-        let partition = |ranges| -> Arc<dyn SourcePartition<T>> {
-            let (store, framing, decoder, losses) =
-                (place.store.clone(), self.record_framing(), decoder.clone(), losses.clone());
-            Arc::new(released::FilePartition { store, ranges, framing, decoder, on_malformed, losses })
-        };
-        Ok(released::plan::decode(&plan.read, place.store.root())?.into_iter().map(partition).collect())
+        let (mut partitions, on_malformed) = (Vec::<Arc<dyn SourcePartition<T>>>::new(), reading.on_malformed);
+        for ranges in released_ranges(plan, &reading, self.record_framing())? {
+            partitions.push(Arc::new(released::FilePartition { ranges, decoder: decoder.clone(), on_malformed }));
+        }
+        Ok(partitions)
     }
 
     fn release(&mut self, committed: BatchTime) {
@@ -414,8 +406,7 @@ impl<T: Send + 'static> Source for FileSource<T> {
     fn can_plan_again(&self, plan: &Plan, is_first: bool) -> bool {
         let takes_existing =
             self.running.as_ref().map(Running::takes_existing).or(self.settings.existing) == Some(true);
-        let is_in_files = |parts: Vec<Vec<plan::Part>>| parts.iter().flatten().all(|part| part.is_in_file(&self.place));
-        (takes_existing || !is_first) && (plan.read.is_empty() || plan::decode(&plan.read).is_ok_and(is_in_files))
+        (takes_existing || !is_first) && is_in_files(plan, &self.place)
     }
 
     fn was_withdrawn(&mut self, plan: &Plan) {
@@ -439,16 +430,44 @@ impl<T: Send + 'static> Source for FileSource<T> {
     }
 
     fn feed(&self, records: Vec<FedRecord>) -> Result<Arc<dyn SourcePartition<T>>> {
-        // Restores the line end, so that an empty record becomes an empty line.
-        let end: &[u8] = if matches!(self.format.framing, Framing::FixedLength(_)) { b"" } else { b"\n" };
         let fed = FedPartition {
-            records: records.into_iter().map(|record| [&record.value.unwrap_or_default(), end].concat()).collect(),
+            records: fed_bytes(records, &self.format),
             singly: self.record_decoder.clone().map(|decoder| (decoder, self.record_framing())),
             as_file: (self.decoder.clone(), self.format.clone()),
             on_malformed: self.settings.on_malformed,
         };
         Ok(marked::wrap(Arc::new(fed), self.marker))
     }
+}
+
+fn reading(place: &Place, format: &Format, settings: &Settings, running: Option<&Running>) -> Reading {
+    Reading {
+        place: place.clone(),
+        format: format.clone(),
+        on_malformed: settings.on_malformed,
+        losses: running.filter(|_| settings.on_lost == DataLoss::Skip).map(|running| running.report.losses.clone()),
+        parked: running.map(|running| running.parked.clone()).unwrap_or_default(),
+        has_refused: running.map(|running| running.has_refused.clone()).unwrap_or_default(),
+    }
+}
+
+/// Returns the partitions in a plan of an earlier release.
+fn released_ranges(plan: &Plan, reading: &Reading, framing: released::Framing) -> Result<Vec<released::Ranges>> {
+    let store = &reading.place.store;
+    let partition = |ranges| released::Ranges { store: store.clone(), ranges, framing, losses: reading.losses.clone() };
+    Ok(released::plan::decode(&plan.read, store.root())?.into_iter().map(partition).collect())
+}
+
+/// Returns whether the files still have all content that a plan stores.
+fn is_in_files(plan: &Plan, place: &Place) -> bool {
+    plan.read.is_empty()
+        || plan::decode(&plan.read).is_ok_and(|parts| parts.iter().flatten().all(|part| part.is_in_file(place)))
+}
+
+fn fed_bytes(records: Vec<FedRecord>, format: &Format) -> Vec<Vec<u8>> {
+    // Restores the line end, so that an empty record becomes an empty line.
+    let end: &[u8] = if matches!(format.framing, Framing::FixedLength(_)) { b"" } else { b"\n" };
+    records.into_iter().map(|record| [&record.value.unwrap_or_default(), end].concat()).collect()
 }
 
 /// Records fed by a test. If the decoder needs a header, they are the lines of one file.

@@ -9,6 +9,7 @@ use std::sync::{Arc, Mutex, PoisonError};
 
 use xxhash_rust::xxh3::xxh3_64;
 
+use super::marked::{self, Marker};
 use super::place::Place;
 use super::plan::{Part, Piece};
 use super::released::{self, malformed};
@@ -17,7 +18,7 @@ use super::rotation;
 use super::text::{Open, Parked, Text, in_memory, unreadable};
 use crate::formats::{self, Compression, DecodePiece, Format};
 use millpond_connector::error::Result;
-use millpond_connector::source::{Chunks, OnMalformed, SourceOutput, SourcePartition, parsed_later};
+use millpond_connector::source::{Chunks, MalformedRecord, OnMalformed, SourceOutput, SourcePartition, parsed_later};
 
 /// Number of recently changed files in which a text is sought if neither inode nor name leads to it.
 const NEWEST_TRIED: usize = 100;
@@ -25,10 +26,9 @@ const NEWEST_TRIED: usize = 100;
 const LISTINGS_LIMIT: usize = 8;
 
 /// What the partitions of a batch share.
-pub(super) struct Reading<T> {
+pub(super) struct Reading {
     pub(super) place: Place,
     pub(super) format: Format,
-    pub(super) decoder: Arc<dyn DecodePiece<T>>,
     pub(super) on_malformed: OnMalformed,
     /// Receives reports of lost files, if the program accepts losses.
     pub(super) losses: Option<Losses>,
@@ -37,43 +37,79 @@ pub(super) struct Reading<T> {
     pub(super) has_refused: Arc<AtomicBool>,
 }
 
-impl<T: Send + 'static> Reading<T> {
-    pub(super) fn partitions(self, partitions: Vec<Vec<Part>>) -> Vec<Arc<dyn SourcePartition<T>>> {
+impl Reading {
+    pub(super) fn partitions<T: Send + 'static>(
+        self,
+        partitions: Vec<Vec<Part>>,
+        decoder: &Arc<dyn DecodePiece<T>>,
+        marker: Option<Marker<T>>,
+    ) -> Vec<Arc<dyn SourcePartition<T>>> {
+        let mut all = Vec::new();
+        for files in self.divide(partitions) {
+            all.push(marked::wrap(Arc::new(FilePartition { files, decoder: decoder.clone() }), marker));
+        }
+        all
+    }
+
+    fn divide(self, partitions: Vec<Vec<Part>>) -> Vec<Files> {
         let (reading, index) = (Arc::new(self), Arc::<Mutex<Index>>::default());
-        let partition = |parts| Arc::new(FilePartition { reading: reading.clone(), index: index.clone(), parts }) as _;
-        partitions.into_iter().map(partition).collect()
+        partitions.into_iter().map(|parts| Files { reading: reading.clone(), index: index.clone(), parts }).collect()
     }
 }
 
 struct FilePartition<T> {
-    reading: Arc<Reading<T>>,
+    files: Files,
+    decoder: Arc<dyn DecodePiece<T>>,
+}
+
+/// The planned text of a partition.
+struct Files {
+    reading: Arc<Reading>,
     /// Made when the first file is missed.
     index: Arc<Mutex<Index>>,
     parts: Vec<Part>,
 }
 
+/// What a partition passes to its decoder.
+enum Found<'a> {
+    Piece(formats::Piece<'a>),
+    Damage(MalformedRecord),
+}
+
+type Out<'a> = &'a mut dyn FnMut(Found<'_>) -> Result<()>;
+
 impl<T: Send> SourcePartition<T> for FilePartition<T> {
     fn compute(&self, out: &mut dyn SourceOutput<T>) -> Result<()> {
-        let mut chunks = Chunks::new(out, self.reading.on_malformed);
-        let read = self.parts.iter().try_for_each(|part| self.read(part, &mut chunks));
+        let mut chunks = Chunks::new(out, self.files.reading.on_malformed);
+        let read = self.files.read_all(&mut |found| match found {
+            Found::Piece(piece) => self.decoder.decode_piece(piece, &mut chunks),
+            Found::Damage(record) => chunks.reject(|| record),
+        });
         read.and_then(|()| chunks.finish().map(drop)).inspect_err(|_| {
-            self.reading.has_refused.fetch_or(parsed_later::has_malformed(), Ordering::Relaxed);
+            self.files.reading.has_refused.fetch_or(parsed_later::has_malformed(), Ordering::Relaxed);
         })
     }
 
     fn records(&self) -> u64 {
-        self.parts.iter().map(Part::records).sum()
+        self.files.records()
     }
 }
 
-impl<T: Send> FilePartition<T> {
-    fn read(&self, part: &Part, chunks: &mut Chunks<'_, T>) -> Result<()> {
+impl Files {
+    fn records(&self) -> u64 {
+        self.parts.iter().map(Part::records).sum()
+    }
+
+    fn read_all(&self, out: Out<'_>) -> Result<()> {
+        self.parts.iter().try_for_each(|part| self.read(part, out))
+    }
+
+    fn read(&self, part: &Part, out: Out<'_>) -> Result<()> {
         let Reading { place, format, losses, parked, .. } = &*self.reading;
         let path = place.full(&part.path);
         if let Some(damage) = &part.damage {
-            return chunks.reject(|| {
-                malformed(&path, 0, &[], format!("the file is damaged or cannot be decompressed: {damage}"))
-            });
+            let reason = format!("the file is damaged or cannot be decompressed: {damage}");
+            return out(Found::Damage(malformed(&path, 0, &[], reason)));
         }
         let mut pieces = &part.pieces[..];
         let Some(from) = pieces.first().map(|piece| piece.from.offset) else { return Ok(()) };
@@ -90,7 +126,7 @@ impl<T: Send> FilePartition<T> {
         };
         let what = if text.is_some() { "has changed" } else { "has gone" };
         if let Some(mut text) = text {
-            self.decode(&mut text, &path, &mut pieces, chunks)?;
+            self.decode(&mut text, &path, &mut pieces, out)?;
             parked.park(key, text);
         }
         // The second search is for a file that has moved again since the index was made.
@@ -103,7 +139,7 @@ impl<T: Send> FilePartition<T> {
                 if let Ok(Some(mut text)) =
                     Text::any(&|range| stored(other, range), other, format, next.from.offset, u64::MAX)
                 {
-                    self.decode(&mut text, &path, &mut pieces, chunks)?;
+                    self.decode(&mut text, &path, &mut pieces, out)?;
                 }
             }
         }
@@ -116,15 +152,14 @@ impl<T: Send> FilePartition<T> {
     }
 
     /// Decodes pieces as long as the text has them, and leaves the others. Records show the path of the plan.
-    fn decode(&self, text: &mut Text, path: &Path, pieces: &mut &[Piece], chunks: &mut Chunks<'_, T>) -> Result<()> {
-        let Reading { format, decoder, .. } = &*self.reading;
+    fn decode(&self, text: &mut Text, path: &Path, pieces: &mut &[Piece], out: Out<'_>) -> Result<()> {
         while let Some((piece, others)) = pieces.split_first() {
             match text.next_bytes(piece.len) {
                 Ok(bytes) if xxh3_64(&bytes) == piece.hash => {
                     released::report_differences(&bytes);
-                    let format = &mut format.clone();
+                    let format = &mut self.reading.format.clone();
                     piece.exceeded_limit.into_iter().for_each(|limit| format.set_limit_bytes(limit as usize));
-                    decoder.decode_piece(formats::Piece { format, path, from: &piece.from, bytes: &bytes }, chunks)?;
+                    out(Found::Piece(formats::Piece { format, path, from: &piece.from, bytes: &bytes }))?;
                 }
                 Err(error) if !Compression::is_damage(&error) => return Err(unreadable(path, error)),
                 _ => break,

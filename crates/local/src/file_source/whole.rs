@@ -95,13 +95,12 @@ pub(super) fn whole_files<T: Send + 'static>(
     let reading = Reading {
         place,
         format,
-        decoder,
         on_malformed: OnMalformed::Stop,
         losses: None,
         parked: Parked::default(),
         has_refused: Arc::default(),
     };
-    Ok((reading.partitions(partitions), paths))
+    Ok((reading.partitions(partitions, &decoder, None), paths))
 }
 
 /// Recognizes the files of `save_as_text_file`. What looks like a byte order mark or a signature there is part of a record.

@@ -6,7 +6,7 @@ mod partition;
 pub(super) mod plan;
 
 pub(super) use decode::{DecodeRun, Framing, Run, malformed};
-pub(super) use partition::FilePartition;
+pub(super) use partition::{FilePartition, Ranges};
 
 use millpond_connector::rules::Rules;
 

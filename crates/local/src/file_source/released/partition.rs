@@ -10,7 +10,7 @@ use super::plan::Range;
 use crate::formats::Compression;
 use millpond_connector::error::{Error, Result};
 use millpond_connector::files::{FileReader, FileStore, FileVersion};
-use millpond_connector::source::{Chunks, OnMalformed};
+use millpond_connector::source::{Chunks, MalformedRecord, OnMalformed};
 use millpond_connector::source::{SourceOutput, SourcePartition};
 use millpond_wal::durable::input_failed;
 
@@ -19,12 +19,15 @@ const BLOCK: usize = 256 << 10;
 
 /// One partition: some ranges of files.
 pub(crate) struct FilePartition<T> {
+    pub(crate) ranges: Ranges,
+    pub(crate) decoder: Arc<dyn DecodeRun<T>>,
+    pub(crate) on_malformed: OnMalformed,
+}
+
+pub(crate) struct Ranges {
     pub(crate) store: Arc<dyn FileStore>,
     pub(crate) ranges: Vec<Range>,
     pub(crate) framing: Framing,
-    pub(crate) decoder: Arc<dyn DecodeRun<T>>,
-    pub(crate) on_malformed: OnMalformed,
-    /// Receives reports of lost files, if the program accepts losses.
     pub(in super::super) losses: Option<Losses>,
 }
 
@@ -44,23 +47,53 @@ impl From<Error> for Failure {
 impl<T: Send> SourcePartition<T> for FilePartition<T> {
     fn compute(&self, out: &mut dyn SourceOutput<T>) -> Result<()> {
         let mut chunks = Chunks::new(out, self.on_malformed);
+        self.ranges.read_all(&mut (&*self.decoder, &mut chunks))?;
+        chunks.finish().map(drop)
+    }
+
+    fn records(&self) -> u64 {
+        self.ranges.records()
+    }
+}
+
+/// A decoder with its [`Chunks`], of any type.
+trait Decoding {
+    fn decode(&mut self, run: Run<'_>) -> Result<()>;
+    fn reject(&mut self, record: MalformedRecord) -> Result<()>;
+    fn total(&self) -> u64;
+}
+
+impl<T> Decoding for (&dyn DecodeRun<T>, &mut Chunks<'_, T>) {
+    fn decode(&mut self, run: Run<'_>) -> Result<()> {
+        self.0.decode(run, self.1)
+    }
+
+    fn reject(&mut self, record: MalformedRecord) -> Result<()> {
+        self.1.reject(|| record)
+    }
+
+    fn total(&self) -> u64 {
+        self.1.total()
+    }
+}
+
+impl Ranges {
+    fn records(&self) -> u64 {
+        self.ranges.iter().map(|range| range.records).sum()
+    }
+
+    fn read_all(&self, chunks: &mut dyn Decoding) -> Result<()> {
         for range in &self.ranges {
-            match (self.read(range, &mut chunks), &self.losses) {
+            match (self.read(range, chunks), &self.losses) {
                 (Ok(()), _) => {}
                 (Err(Failure::DataLoss(error)), Some(losses)) => losses.accept(error, range.records),
                 (Err(Failure::DataLoss(error) | Failure::Other(error)), _) => return Err(error),
             }
         }
-        chunks.finish().map(drop)
+        Ok(())
     }
 
-    fn records(&self) -> u64 {
-        self.ranges.iter().map(|range| range.records).sum()
-    }
-}
-
-impl<T: Send> FilePartition<T> {
-    fn read(&self, range: &Range, chunks: &mut Chunks<'_, T>) -> Result<(), Failure> {
+    fn read(&self, range: &Range, chunks: &mut dyn Decoding) -> Result<(), Failure> {
         let path = &self.store.root().join(&range.path);
         if let Some(content) = &range.content {
             return self.read_range(Box::new(io::Cursor::new(content.clone())), path, range, chunks);
@@ -82,14 +115,14 @@ impl<T: Send> FilePartition<T> {
         mut file: Box<dyn Read + Send>,
         path: &Path,
         range: &Range,
-        chunks: &mut Chunks<'_, T>,
+        chunks: &mut dyn Decoding,
     ) -> Result<(), Failure> {
         if !is_compressed(path) {
             return self.read_text(&mut file, path, range.from, Some(range.to - range.from), chunks);
         }
         if range.from == range.to && range.records > 0 {
             let what = "the file is damaged, or is not a complete gzip file".into();
-            return Ok(chunks.reject(|| malformed(path, 0, &[], what))?);
+            return Ok(chunks.reject(malformed(path, 0, &[], what))?);
         }
         self.read_text(&mut Compression::Gzip.reader(file), path, 0, None, chunks)
     }
@@ -101,7 +134,7 @@ impl<T: Send> FilePartition<T> {
         path: &Path,
         mut start: u64,
         length: Option<u64>,
-        chunks: &mut Chunks<'_, T>,
+        chunks: &mut dyn Decoding,
     ) -> Result<(), Failure> {
         let capacity = length.map_or(BLOCK, |length| BLOCK.min(length as usize));
         let mut buffer: Vec<u8> = Vec::with_capacity(capacity);
@@ -130,14 +163,14 @@ impl<T: Send> FilePartition<T> {
                 start += passed as u64;
             }
             let whole = if at_end { buffer.len() } else { self.framing.whole_records(&buffer) };
-            self.decoder.decode(Run { path, offset: start, bytes: &buffer[..whole], framing: self.framing }, chunks)?;
+            chunks.decode(Run { path, offset: start, bytes: &buffer[..whole], framing: self.framing })?;
             buffer.drain(..whole);
             start += whole as u64;
             if at_end {
                 return Ok(());
             }
             if self.framing.is_too_long(&buffer) {
-                chunks.reject(|| malformed_part(path, start, &buffer, self.framing))?;
+                chunks.reject(malformed_part(path, start, &buffer, self.framing))?;
                 passing = true;
                 start += buffer.len() as u64;
                 buffer.clear();
