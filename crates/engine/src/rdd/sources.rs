@@ -24,21 +24,26 @@ pub(crate) struct Refused {
     pub(crate) partitions: Mutex<Vec<(usize, Vec<MalformedRecord>)>>,
 }
 
-struct Output<'a, 'b, T> {
+struct Output<'a, 'b, 'p, T> {
     out: &'a mut Out<'b, T>,
+    /// Screened records come one by one, and are collected here.
+    chunk: Vec<T>,
+    pass: &'a mut Pass<'p>,
+}
+
+/// The part of reading a partition that does not depend on the type of its records.
+struct Pass<'a> {
     task: &'a Task,
     label: &'a Arc<str>,
     refused: Option<Vec<MalformedRecord>>,
     skipped: u64,
     screening: Option<Screening<'a>>,
-    /// Screened records come one by one, and are collected here.
-    chunk: Vec<T>,
     came_singly: bool,
 }
 
-impl<T> SourceOutput<T> for Output<'_, '_, T> {
+impl<T> SourceOutput<T> for Output<'_, '_, '_, T> {
     fn records(&mut self, mut chunk: Vec<T>) -> Result<()> {
-        if self.screening.is_some() && self.task.trace.is_none() {
+        if self.pass.screening.is_some() && self.pass.task.trace.is_none() {
             self.chunk.append(&mut chunk);
             if self.chunk.len() < chunk_len::<T>() {
                 return Ok(());
@@ -46,36 +51,32 @@ impl<T> SourceOutput<T> for Output<'_, '_, T> {
             chunk = std::mem::take(&mut self.chunk);
         }
         (self.out)(chunk)?;
-        self.task.trace.iter().for_each(|trace| trace.origin.set(None));
-        self.task.enter(self.label);
+        self.pass.resume();
         Ok(())
     }
 
     fn screens(&self) -> bool {
-        self.screening.is_some() || self.task.trace.is_some()
+        self.pass.screening.is_some() || self.pass.task.trace.is_some()
     }
 
     fn admits(&mut self, record: &dyn Fn() -> MalformedRecord) -> bool {
-        let is_admitted = self.screening.as_mut().is_none_or(|screening| screening.admits(record));
-        self.task.trace.iter().for_each(|trace| trace.origin.set(is_admitted.then(|| record().origin)));
-        self.came_singly = true;
-        is_admitted
+        self.pass.admits(record)
     }
 
     fn wants_malformed(&self) -> bool {
-        self.refused.is_some()
+        self.pass.refused.is_some()
     }
 
     fn malformed(&mut self, record: MalformedRecord) -> Result<()> {
-        if let Some(refused) = &mut self.refused {
+        if let Some(refused) = &mut self.pass.refused {
             refused.push(record);
         }
         Ok(())
     }
 
     fn skipped(&mut self, count: u64, first: &str) {
-        self.skipped += count;
-        self.task.malformed(self.label, count, first);
+        self.pass.skipped += count;
+        self.pass.task.malformed(self.pass.label, count, first);
     }
 }
 
@@ -85,56 +86,72 @@ impl<T: Send + 'static> Compute<T> for SourceRdd<T> {
     }
 
     fn compute(&self, partition: usize, task: &Task, out: &mut Out<'_, T>) -> Result<()> {
-        task.enter(&self.label);
-        let refused = self.refused.as_ref().map(|_| Vec::new());
-        let screening = self.screen.as_ref().map(|screen| screen.begin(partition));
-        let mut output = Output {
-            out,
-            task,
-            label: &self.label,
-            refused,
-            skipped: 0,
-            screening,
-            chunk: Vec::new(),
-            came_singly: false,
-        };
-        let (outcome, noted) = parsed_later::counting(|| {
+        read_partition(&self.label, self.refused.as_deref(), self.screen.as_ref(), partition, task, &mut |pass| {
+            let mut output = Output { out, chunk: Vec::new(), pass };
             task.watch().server_waits.count(|| self.partitions[partition].compute(&mut output))?;
-            if output.chunk.is_empty() { Ok(()) } else { (output.out)(std::mem::take(&mut output.chunk)) }
-        });
-        outcome?;
-        if let Some(trace) = task.trace.as_ref().filter(|_| output.came_singly) {
-            trace.has_passed.set(true);
-            return Err(Error::new(ErrorKind::Program, "no single record has failed"));
-        }
-        output
-            .screening
-            .take()
-            .into_iter()
-            .flat_map(Screening::finish)
-            .try_for_each(|record| output.malformed(record))?;
-        if let Some((count, first)) = noted.uncounted {
-            task.malformed(&self.label, count, &first);
-        }
-        if let Some([first, ..]) = output.refused.as_deref() {
-            let count = output.refused.as_ref().map_or(0, Vec::len);
-            task.malformed(&self.label, count as u64, &first.origin);
-        }
-        for parsed_later::Skipped { count, origin, reason } in &noted.skipped {
-            let first = millpond_connector::printable::lines(format!("{origin}: {reason}"));
-            tracing::warn!(source = %self.label, batch = %task.batch, count, "records were refused and skipped, first at {first}");
-        }
-        if output.skipped > 0 && noted.skipped.is_empty() {
-            tracing::warn!(source = %self.label, batch = %task.batch, count = output.skipped, "records were refused and skipped");
-        }
-        if let (Some(kept), Some(refused)) = (&self.refused, output.refused) {
-            let mut partitions = kept.partitions.lock().unwrap_or_else(PoisonError::into_inner);
-            // A retry replaces the records of the earlier attempt.
-            partitions.retain(|(of, _)| *of != partition);
-            partitions.push((partition, refused));
-        }
-        Ok(())
+            if output.chunk.is_empty() { Ok(()) } else { (output.out)(output.chunk) }
+        })
     }
+}
+
+impl Pass<'_> {
+    fn admits(&mut self, record: &dyn Fn() -> MalformedRecord) -> bool {
+        let is_admitted = self.screening.as_mut().is_none_or(|screening| screening.admits(record));
+        self.task.trace.iter().for_each(|trace| trace.origin.set(is_admitted.then(|| record().origin)));
+        self.came_singly = true;
+        is_admitted
+    }
+
+    /// Returns to the source after a chunk has been passed on.
+    fn resume(&self) {
+        self.task.trace.iter().for_each(|trace| trace.origin.set(None));
+        self.task.enter(self.label);
+    }
+}
+
+/// Calls `read`, and reports the malformed records that it has found.
+fn read_partition(
+    label: &Arc<str>,
+    kept: Option<&Refused>,
+    screen: Option<&Screen>,
+    partition: usize,
+    task: &Task,
+    read: &mut dyn FnMut(&mut Pass<'_>) -> Result<()>,
+) -> Result<()> {
+    task.enter(label);
+    let (refused, screening) = (kept.map(|_| Vec::new()), screen.map(|screen| screen.begin(partition)));
+    let mut pass = Pass { task, label, refused, skipped: 0, screening, came_singly: false };
+    let (outcome, noted) = parsed_later::counting(|| read(&mut pass));
+    outcome?;
+    if let Some(trace) = task.trace.as_ref().filter(|_| pass.came_singly) {
+        trace.has_passed.set(true);
+        return Err(Error::new(ErrorKind::Program, "no single record has failed"));
+    }
+    let skipped = pass.screening.map(Screening::finish).unwrap_or_default();
+    if let Some(refused) = &mut pass.refused {
+        refused.extend(skipped);
+    }
+    if let Some((count, first)) = noted.uncounted {
+        task.malformed(label, count, &first);
+    }
+    if let Some([first, ..]) = pass.refused.as_deref() {
+        let count = pass.refused.as_ref().map_or(0, Vec::len);
+        task.malformed(label, count as u64, &first.origin);
+    }
+    for parsed_later::Skipped { count, origin, reason } in &noted.skipped {
+        let first = millpond_connector::printable::lines(format!("{origin}: {reason}"));
+        tracing::warn!(source = %label, batch = %task.batch, count, "records were refused and skipped, first at {first}");
+    }
+    if pass.skipped > 0 && noted.skipped.is_empty() {
+        tracing::warn!(source = %label, batch = %task.batch, count = pass.skipped, "records were refused and skipped");
+    }
+    if let (Some(kept), Some(refused)) = (kept, pass.refused) {
+        let mut partitions = kept.partitions.lock().unwrap_or_else(PoisonError::into_inner);
+        // A retry replaces the records of the earlier attempt.
+        partitions.retain(|(of, _)| *of != partition);
+        partitions.push((partition, refused));
+    }
+    Ok(())
 }
 
 struct Collection<T> {

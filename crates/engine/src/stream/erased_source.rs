@@ -5,8 +5,8 @@ use std::task::Waker;
 use std::time::Duration;
 
 use millpond_connector::source::{
-    FedRecord, FormerPositions, MalformedRecord, NextTime, PartitionPosition, PassedOver, Plan, PlanRequest, Prefetch,
-    Replay, SeekTo, Source, SourceOutput, SourceStart, SourceStatus, Use,
+    Division, FedRecord, FormerPositions, MalformedRecord, NextTime, PartitionPosition, PassedOver, Plan, PlanRequest,
+    Prefetch, Replay, SeekTo, Source, SourceOutput, SourceStart, SourceStatus, Use,
 };
 use millpond_connector::{BatchTime, Error, Need, Result};
 
@@ -44,6 +44,10 @@ macro_rules! erased {
 
 erased! {
     kind(&Self) -> &'static str;
+    identity(&Self) -> String;
+    division(&Self) -> Division;
+    relays_pushes(&Self) -> bool;
+    deduplicates_for(&Self) -> Option<Duration>;
     replay(&Self) -> Replay;
     can_follow(&Self) -> bool;
     inherit(&Self, former: FormerPositions<'_>) -> Result<Vec<PartitionPosition>>;

@@ -81,7 +81,7 @@ impl Repeated {
             for all in input {
                 ids.push(Arc::new(Ids(ids.len(), all.clone())));
             }
-            for repeated in run.once(self.flags_memo, || self.find(run, ids))? {
+            for repeated in self.flags(run, ids)? {
                 kept.push(Arc::new(Without(input[kept.len()].clone(), repeated)));
             }
             Ok(kept)
@@ -104,6 +104,10 @@ impl Repeated {
 
     fn arrivals(&self, run: &BatchRun) -> Result<Arrivals> {
         run.once(self.arrivals_memo, || Ok(Arrivals::default()))
+    }
+
+    fn flags(&self, run: &Arc<BatchRun>, ids: Partitions<(String, Arrival)>) -> Result<Vec<Vec<bool>>> {
+        run.once(self.flags_memo, || self.find(run, ids))
     }
 
     /// Returns for each id of each partition whether it is a repetition.
@@ -187,8 +191,12 @@ impl<T> SourcePartition<T> for Without<T> {
     }
 
     fn records(&self) -> u64 {
-        self.0.records() - self.1.iter().filter(|is_repeated| **is_repeated).count() as u64
+        self.0.records() - count_repeated(&self.1)
     }
+}
+
+fn count_repeated(flags: &[bool]) -> u64 {
+    flags.iter().filter(|is_repeated| **is_repeated).count() as u64
 }
 
 fn arrivals(partition: usize, ids: Vec<RecordId>) -> Vec<(String, Arrival)> {

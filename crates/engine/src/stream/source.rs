@@ -1,7 +1,7 @@
 //! Type-erased sources, as the engine drives them, and the streams they produce.
 
 use std::any::Any;
-use std::sync::{Arc, PoisonError};
+use std::sync::{Arc, OnceLock, PoisonError};
 use std::task::Waker;
 use std::time::Duration;
 
@@ -9,8 +9,8 @@ use super::erased_source::{Erased, Typed};
 use super::event::{InputPart, Surveyed};
 use super::repeated::Repeated;
 use super::scope::Scope;
-use super::{DStream, Graph, Upstream};
-use crate::rdd::{Rdd, SourceRdd};
+use super::{BatchRun, DStream, Graph, Outside, Upstream};
+use crate::rdd::{AnyRdd, Rdd, Refused, Screen, SourceRdd, Untyped};
 use millpond_connector::Need;
 use millpond_connector::doubt::Doubts;
 use millpond_connector::error::{Error, ErrorKind, Result};
@@ -334,19 +334,49 @@ pub(super) struct FromSource {
     pub(super) number: usize,
     pub(super) division: Division,
     /// [`input_parts`] for the type of its records.
-    pub(super) parts: fn(&super::BatchRun, usize) -> Result<InputParts>,
+    pub(super) parts: fn(&BatchRun, usize) -> Result<InputParts>,
 }
 
 /// Returns what a batch has of each partition of a source.
-fn input_parts<T: 'static>(run: &super::BatchRun, source: usize) -> Result<InputParts> {
+fn input_parts<T: 'static>(run: &BatchRun, source: usize) -> Result<InputParts> {
     let partitions = partitions_of::<T>(&run.inputs[source]);
     let (partitions, surveyed) =
         partitions.ok_or_else(|| Error::new(ErrorKind::Restart, "a source was given input of another type"))?;
-    let part = |partition: &Arc<dyn SourcePartition<T>>| InputPart {
-        name: partition.input_partition(),
-        is_caught_up: partition.is_caught_up(),
-    };
-    Ok((partitions.iter().map(part).collect(), surveyed))
+    let mut parts = Vec::with_capacity(partitions.len());
+    for partition in partitions {
+        parts.push(InputPart { name: partition.input_partition(), is_caught_up: partition.is_caught_up() });
+    }
+    Ok((parts, surveyed))
+}
+
+/// What the batches of a source's stream share.
+struct SourceNode {
+    label: Arc<str>,
+    number: usize,
+    repeated: Option<Arc<Repeated>>,
+    /// The memo of its malformed records, if the program reads them.
+    refused: Arc<OnceLock<usize>>,
+    outside: Arc<Outside>,
+    can_skip: bool,
+}
+
+impl SourceNode {
+    fn rdd<T: Send + 'static>(&self, run: &Arc<BatchRun>) -> Result<AnyRdd> {
+        let Some((input, _)) = partitions_of::<T>(&run.inputs[self.number]) else {
+            return Err(Error::new(
+                ErrorKind::Restart,
+                format!("source `{}` was given input of another type", self.label),
+            ));
+        };
+        let partitions = if let Some(ids) = &self.repeated { ids.remove(run, input)? } else { input.to_vec() };
+        let (refused, screen) = self.refused_and_screen(run)?;
+        Ok(Rdd::new(run.env.clone(), SourceRdd { label: self.label.clone(), partitions, refused, screen }).cast())
+    }
+
+    fn refused_and_screen(&self, run: &BatchRun) -> Result<(Option<Arc<Refused>>, Option<Screen>)> {
+        let refused = self.refused.get().map(|memo| run.once(*memo, || Ok(Arc::default()))).transpose()?;
+        Ok((refused, self.outside.screen(&self.label, run.env.batch)?.filter(|_| self.can_skip)))
+    }
 }
 
 impl<'g> Graph<'g> {
@@ -386,27 +416,32 @@ impl<'g> Graph<'g> {
         ids: Scope,
         can_skip: bool,
     ) -> DStream<'g, S::Item> {
+        let source = Box::new(Typed(source));
+        self.add_any_stream(name, source, ids, can_skip, SourceNode::rdd::<S::Item>, input_parts::<S::Item>).cast()
+    }
+
+    fn add_any_stream(
+        &self,
+        name: &str,
+        source: Box<dyn Erased>,
+        ids: Scope,
+        can_skip: bool,
+        rdd: fn(&SourceNode, &Arc<BatchRun>) -> Result<AnyRdd>,
+        parts: fn(&BatchRun, usize) -> Result<InputParts>,
+    ) -> DStream<'g, Untyped> {
         let name = self.name_source(name, source.kind(), &source.identity());
         let division = source.division();
         self.with_parts(|parts| parts.relayed.extend(source.relays_pushes().then_some(parts.sources.len())));
         let repeated = source.deduplicates_for().map(|retention| Arc::new(Repeated::new(self, &name, retention, ids)));
         self.with_parts(|parts| parts.ids.extend(repeated.clone().map(|ids| (name.clone(), ids))));
-        let (number, refused) = self.add_source(Box::new(Guarded::new(name.clone(), Box::new(Typed(source)))));
-        let (label, outside) = (name.clone(), self.outside());
-        let mut stream = DStream::new(self.clone(), name.clone(), Upstream::source(name), move |run| {
-            let (input, _) = partitions_of::<S::Item>(&run.inputs[number]).ok_or_else(|| {
-                Error::new(ErrorKind::Restart, format!("source `{label}` was given input of another type"))
-            })?;
-            let partitions = repeated.as_ref().map_or_else(|| Ok(input.to_vec()), |ids| ids.remove(run, input))?;
-            let refused = refused.get().map(|memo| run.once(*memo, || Ok(Arc::default()))).transpose()?;
-            let screen = outside.screen(&label, run.env.batch)?.filter(|_| can_skip);
-            Ok(Rdd::new(run.env.clone(), SourceRdd { label: label.clone(), partitions, refused, screen }))
-        });
+        let (number, refused) = self.add_source(Box::new(Guarded::new(name.clone(), source)));
+        let node = SourceNode { label: name.clone(), number, repeated, refused, outside: self.outside(), can_skip };
+        let mut stream = DStream::new(self.clone(), name.clone(), Upstream::source(name), move |run| rdd(&node, run));
         if can_skip {
             stream.obey_orders();
         }
         stream.lineage.sources.insert(number);
-        stream.source = Some(FromSource { number, division, parts: input_parts::<S::Item> });
+        stream.source = Some(FromSource { number, division, parts });
         if division == Division::Keys {
             stream.scope = Scope::CoPartitioned;
         }
@@ -443,7 +478,7 @@ impl<'g, T: Send + 'static> DStream<'g, T> {
         // Both streams share one pass over the records, which are kept until both have read them.
         let node = self.node();
         let kept = self.graph.next_memo();
-        let read = move |run: &Arc<super::BatchRun>| run.once(kept, || Ok(node.rdd(run)?.keep()));
+        let read = move |run: &Arc<BatchRun>| run.once(kept, || Ok(node.rdd(run)?.keep()));
         let read = Arc::new(read);
         let mut accepted = {
             let read = read.clone();
@@ -458,14 +493,14 @@ impl<'g, T: Send + 'static> DStream<'g, T> {
         let upstream = self.as_upstream();
         let refused = DStream::new(self.graph, label, upstream, move |run| {
             let kept = read(run)?;
-            let refused: Arc<crate::rdd::Refused> = run.once(refused, || Ok(Arc::default()))?;
+            let refused: Arc<Refused> = run.once(refused, || Ok(Arc::default()))?;
             Ok(Rdd::refused(run.env.clone(), kept, refused))
         });
         (accepted, refused)
     }
 }
 
-impl crate::rdd::Refused {
+impl Refused {
     /// Returns the malformed records in the order of the source's partitions.
     pub(crate) fn in_order(&self) -> Vec<MalformedRecord> {
         let mut partitions = self.partitions.lock().unwrap_or_else(PoisonError::into_inner).clone();
