@@ -60,8 +60,8 @@ pub(crate) struct Readable {
     /// The types of keys and values, for messages.
     pub(crate) types: &'static str,
     key: TypeId,
-    /// An `Arc<dyn ReadState<V>>`.
-    reads: Arc<dyn Any + Send + Sync>,
+    /// An `Arc<dyn Rows<V>>`.
+    rows: Arc<dyn Any + Send + Sync>,
     /// The same for another process: encoded values, and the text of their shape.
     pub(crate) encoded: Arc<dyn ReadState<Vec<u8>>>,
     pub(crate) shape: fn() -> &'static str,
@@ -115,18 +115,29 @@ impl Readable {
         self.answered.fetch_max(batch.as_ms(), Ordering::Relaxed);
     }
 
-    pub(crate) fn new<K: 'static, V: Value>(
+    pub(crate) fn new<K: 'static, V: Value>(name: &Arc<str>, rows: Arc<dyn Rows<V>>, access: &Arc<Access>) -> Self {
+        let (types, shape) = (std::any::type_name::<(K, V)>(), || Codec::<V>::new().shape().text());
+        let encoded = Box::new(Encoded(rows.clone(), Codec::new()));
+        Readable::of_any(name, types, TypeId::of::<K>(), shape, Box::new(rows), encoded, access)
+    }
+
+    fn of_any(
         name: &Arc<str>,
-        reads: Arc<dyn ReadState<V>>,
+        types: &'static str,
+        key: TypeId,
+        shape: fn() -> &'static str,
+        rows: Box<dyn Any + Send + Sync>,
+        encoded: Box<dyn Rows<Vec<u8>>>,
         access: &Arc<Access>,
     ) -> Self {
+        let (rows, encoded) = (rows.into(), Arc::new(Arc::<dyn Rows<_>>::from(encoded)));
         Readable {
             name: name.clone(),
-            types: std::any::type_name::<(K, V)>(),
-            key: TypeId::of::<K>(),
-            encoded: Arc::new(Encoded(reads.clone())),
-            shape: || Codec::<V>::new().shape().text(),
-            reads: Arc::new(reads),
+            types,
+            key,
+            rows,
+            encoded,
+            shape,
             access: access.clone(),
             answered: Arc::default(),
         }
@@ -134,8 +145,8 @@ impl Readable {
 
     /// Returns the operator's state if these are its types.
     pub(crate) fn typed<K: 'static, V: 'static>(&self) -> Option<Arc<dyn ReadState<V>>> {
-        let reads = self.reads.downcast_ref::<Arc<dyn ReadState<V>>>()?;
-        (self.key == TypeId::of::<K>()).then(|| reads.clone())
+        let rows = self.rows.downcast_ref::<Arc<dyn Rows<V>>>()?;
+        (self.key == TypeId::of::<K>()).then(|| Arc::new(rows.clone()) as _)
     }
 
     pub(crate) fn is_served(&self) -> bool {
@@ -232,7 +243,7 @@ fn scan(scan: &ScanStored<'_>, of: ValueType, each: EachRow<'_>) -> Result<()> {
 }
 
 /// An operator with a stored row for each key, from which its value is made.
-trait Rows<V>: Send + Sync {
+pub(crate) trait Rows<V>: Send + Sync {
     fn keys_and_rows(&self) -> (KeyCodec, ValueType);
     fn states(&self) -> Result<States>;
     /// Holds a lock while it reads, so that a recovery waits before it opens the database again.
@@ -240,7 +251,7 @@ trait Rows<V>: Send + Sync {
     fn value(&self, key: &[u8], row: Option<&dyn Any>) -> Result<Option<V>>;
 }
 
-impl<V, R: Rows<V>> ReadState<V> for R {
+impl<V> ReadState<V> for Arc<dyn Rows<V>> {
     fn key_codec(&self) -> KeyCodec {
         self.keys_and_rows().0
     }
@@ -326,37 +337,26 @@ impl<T: Value, K: Key, V: Value> Rows<V> for WindowValues<T, K, V> {
     }
 }
 
-struct Encoded<V>(Arc<dyn ReadState<V>>);
+/// Encodes the values of an operator.
+struct Encoded<V>(Arc<dyn Rows<V>>, Codec<V>);
 
-fn encoded<V: Value>(codec: &Codec<V>, value: &V) -> Result<Vec<u8>> {
-    let mut bytes = Vec::new();
-    codec.encode(value, &mut bytes).map(|()| bytes)
-}
-
-fn encoding<V: Value, R>(found: Found<'_, Vec<u8>>, read: impl FnOnce(Found<'_, V>) -> Result<R>) -> Result<R> {
-    let (codec, mut outcome) = (Codec::new(), Ok(()));
-    let read = read(&mut |at, value| match value.map(|value| encoded(&codec, &value)).transpose() {
-        Ok(bytes) => found(at, bytes),
-        Err(error) => outcome = Err(error),
-    });
-    outcome.and(read)
-}
-
-impl<V: Value> ReadState<Vec<u8>> for Encoded<V> {
-    fn key_codec(&self) -> KeyCodec {
-        self.0.key_codec()
+impl<V: Value> Rows<Vec<u8>> for Encoded<V> {
+    fn keys_and_rows(&self) -> (KeyCodec, ValueType) {
+        self.0.keys_and_rows()
     }
 
-    fn read(&self, keys: &[KeyBytes], found: Found<'_, Vec<u8>>) -> Result<bool> {
-        encoding(found, |found| self.0.read(keys, found))
+    fn states(&self) -> Result<States> {
+        self.0.states()
     }
 
-    fn read_served(&self, keys: &[KeyBytes], found: Found<'_, Vec<u8>>) -> Result<Option<BatchTime>> {
-        encoding(found, |found| self.0.read_served(keys, found))
+    fn served(&self, keys: &[KeyBytes], each: EachRow<'_>) -> Result<Option<BatchTime>> {
+        self.0.served(keys, each)
     }
 
-    fn scan(&self, scan: ScanStored<'_>, each: &mut dyn FnMut(&[u8], Vec<u8>) -> Result<bool>) -> Result<()> {
-        let codec = Codec::new();
-        self.0.scan(scan, &mut |key, value| each(key, encoded(&codec, &value)?))
+    fn value(&self, key: &[u8], row: Option<&dyn Any>) -> Result<Option<Vec<u8>>> {
+        let Some(value) = self.0.value(key, row)? else { return Ok(None) };
+        let mut bytes = Vec::new();
+        self.1.encode(&value, &mut bytes)?;
+        Ok(Some(bytes))
     }
 }
