@@ -135,7 +135,11 @@ impl Task {
     }
 
     pub(crate) fn stage(&self, effect: impl Effect + 'static) {
-        self.effects.borrow_mut().push(Box::new(effect));
+        self.stage_boxed(Box::new(effect));
+    }
+
+    fn stage_boxed(&self, effect: Box<dyn Effect>) {
+        self.effects.borrow_mut().push(effect);
     }
 
     /// Runs the task's work, then applies or undoes its effects. Returns false if another attempt counts.

@@ -56,6 +56,16 @@ impl<T> Bucket<T> {
         self.full.iter().chain(std::iter::once(&self.last)).map(Vec::as_slice)
     }
 
+    /// Returns the pieces of several buckets, in order.
+    pub(crate) fn all_pieces(buckets: Vec<Self>) -> Vec<Vec<T>> {
+        let mut pieces = Vec::with_capacity(buckets.len());
+        for Bucket { mut full, last } in buckets {
+            pieces.append(&mut full);
+            pieces.push(last);
+        }
+        pieces
+    }
+
     /// Like [`pieces`](Bucket::pieces), but frees each piece as soon as it is read.
     pub(crate) fn into_pieces(self) -> Pieces<T> {
         self.full.into_iter().chain(std::iter::once(self.last))

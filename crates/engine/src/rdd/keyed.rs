@@ -10,7 +10,7 @@ use serde::de::DeserializeOwned;
 
 use super::bucket::Bucket;
 use super::combine::{Block, CombineTable};
-use super::{Compute, Exchange, Feed, Out, Rdd, in_chunks};
+use super::{Compute, Exchange, Feed, Out, Rdd, filled, in_chunks};
 use crate::exec::{Task, pulsing};
 use millpond_connector::controls::seeded;
 use millpond_connector::error::{Error, Result};
@@ -48,12 +48,14 @@ pub(crate) fn shuffle<K: Key, V: Send + 'static>(
     let label = label.clone();
     let partition_of = partition_of_shards(shards, partitions);
     Exchange::new(parent, partitions, move |parent, m, task| {
-        let mut buckets: Vec<Bucket<Keyed<K, V>>> = (0..partitions).map(|_| Bucket::new()).collect();
+        let mut buckets: Vec<Bucket<Keyed<K, V>>> = filled(partitions, Bucket::new);
         let (mut hashes, mut checked) = (hash::Hashes::default(), false);
         let codec = of_state.unwrap_or_else(key_codec::<K>);
         parent.op.compute(m, task, &mut |chunk| {
             task.enter_with(&label, chunk.len());
-            chunk.first().map_or(Ok(()), |(key, _)| check_key(&codec, key, &mut checked))?;
+            if let [(key, _), ..] = chunk.as_slice() {
+                check_key(&codec, key, &mut checked)?;
+            }
             let hashes = hashes.with(&codec, chunk.iter().map(|(key, _)| key)).map_err(bad_key)?;
             for ((key, value), hash) in chunk.into_iter().zip(hashes) {
                 let hash = seeded(*hash);
@@ -116,7 +118,7 @@ impl<'b, K: Key, V: Send + 'static> Rdd<'b, (K, V)> {
         let inner = label.clone();
         let partition_of = partition_of_shards(shards, partitions);
         let exchange = Exchange::new(self, partitions, move |parent: &Rdd<'static, (K, V)>, m, task| {
-            let mut tables: Vec<CombineTable<K, C>> = (0..partitions).map(|_| CombineTable::new()).collect();
+            let mut tables: Vec<CombineTable<K, C>> = filled(partitions, CombineTable::new);
             let (mut block, mut checked, add) = (Block::new(), false, pulsing(task.watch(), &add));
             let codec = of_state.unwrap_or_else(key_codec::<K>);
             parent.op.compute(m, task, &mut |chunk| {

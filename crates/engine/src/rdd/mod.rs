@@ -41,13 +41,14 @@ pub(crate) use bucket::Bucket;
 pub(crate) use combine::{CombineTable, combine, encoded};
 pub(crate) use exchange::Exchange;
 pub(crate) use keyed::{Keyed, KeyedExchange, shuffle};
+pub(crate) use narrow::{EachChunk, mapping, try_mapping};
 pub(crate) use persist::Persisted;
 pub(crate) use save::{PartWriter, read as read_saved};
 pub(crate) use screen::{Probe, Screen, Skipped, Strand};
 pub(crate) use sources::{Refused, SourceRdd};
 pub(crate) use storage::{PERSIST_MEMORY_BYTES, Storage};
 use untyped::{AnyCompute, AnyOut, Erased, Op};
-pub(crate) use untyped::{Untyped, other_type, unboxed};
+pub(crate) use untyped::{BoxChunk, Untyped, as_type, box_chunk, other_type, take, unboxed};
 
 /// Receives a partition's records, chunk by chunk.
 pub(crate) type Out<'a, T> = dyn FnMut(Vec<T>) -> Result<()> + 'a;
@@ -56,12 +57,26 @@ pub(crate) type Out<'a, T> = dyn FnMut(Vec<T>) -> Result<()> + 'a;
 pub(crate) fn in_chunks<T>(records: impl IntoIterator<Item = T>, out: &mut Out<'_, T>) -> Result<()> {
     let mut records = records.into_iter();
     loop {
-        let chunk: Vec<T> = records.by_ref().take(chunk_len::<T>()).collect();
+        let mut chunk = Vec::with_capacity(records.size_hint().0.min(chunk_len::<T>()));
+        while chunk.len() < chunk_len::<T>()
+            && let Some(record) = records.next()
+        {
+            chunk.push(record);
+        }
         if chunk.is_empty() {
             return Ok(());
         }
         out(chunk)?;
     }
+}
+
+/// Returns `count` results of `make`. It compiles to much less code than `collect`.
+pub(crate) fn filled<T>(count: usize, make: impl Fn() -> T) -> Vec<T> {
+    let mut all = Vec::with_capacity(count);
+    for _ in 0..count {
+        all.push(make());
+    }
+    all
 }
 
 /// The partitioned data of one batch, or a data set. Evaluation is lazy: an action or an output triggers it.

@@ -13,10 +13,24 @@ use millpond_connector::source::{chunk, chunk_len};
 struct Narrow {
     parent: AnyRdd,
     label: Arc<str>,
-    each_chunk: EachChunk,
+    each_chunk: Arc<EachChunk>,
 }
 
-type EachChunk = Box<dyn Fn(&mut dyn std::any::Any, &Task, &mut AnyOut<'_>) -> Result<()> + Send + Sync>;
+pub(crate) type EachChunk = dyn Fn(&mut dyn std::any::Any, &Task, &mut AnyOut<'_>) -> Result<()> + Send + Sync;
+
+/// Returns the work of `map`.
+pub(crate) fn mapping<T: 'static, U: 'static>(f: impl Fn(T) -> U + Send + Sync + 'static) -> Box<EachChunk> {
+    Box::new(move |chunk, task, out| typed(out)(take(chunk).into_iter().map(watched(task, &f)).collect()))
+}
+
+/// Returns the work of `try_map`.
+pub(crate) fn try_mapping<T: 'static, U: 'static>(
+    f: impl Fn(T) -> Result<U> + Send + Sync + 'static,
+) -> Box<EachChunk> {
+    Box::new(move |chunk, task, out| {
+        typed::<U>(out)(take(chunk).into_iter().map(watched(task, &f)).collect::<Result<_>>()?)
+    })
+}
 
 impl AnyCompute for Narrow {
     fn partitions(&self) -> usize {
@@ -62,9 +76,9 @@ impl<'b, T: Send + 'static> Rdd<'b, T> {
         label: &Arc<str>,
         each_chunk: impl Fn(Vec<T>, &Task, &mut Out<'_, U>) -> Result<()> + Send + Sync + 'static,
     ) -> Rdd<'b, U> {
-        self.cast()
-            .narrow_any(label, Box::new(move |chunk, task, out| each_chunk(take(chunk), task, &mut typed(out))))
-            .cast()
+        let each_chunk: Box<EachChunk> =
+            Box::new(move |chunk, task, out| each_chunk(take(chunk), task, &mut typed(out)));
+        self.cast().narrow_any(label, each_chunk.into()).cast()
     }
 
     pub(crate) fn map_labelled<U: Send + 'static>(
@@ -72,7 +86,7 @@ impl<'b, T: Send + 'static> Rdd<'b, T> {
         label: &Arc<str>,
         f: impl Fn(T) -> U + Send + Sync + 'static,
     ) -> Rdd<'b, U> {
-        self.narrow_in_task(label, move |chunk, task, out| out(chunk.into_iter().map(watched(task, &f)).collect()))
+        self.cast().narrow_any(label, mapping(f).into()).cast()
     }
 
     pub(crate) fn try_map_labelled<U: Send + 'static>(
@@ -80,9 +94,7 @@ impl<'b, T: Send + 'static> Rdd<'b, T> {
         label: &Arc<str>,
         f: impl Fn(T) -> Result<U> + Send + Sync + 'static,
     ) -> Rdd<'b, U> {
-        self.narrow_in_task(label, move |chunk, task, out| {
-            out(chunk.into_iter().map(watched(task, &f)).collect::<Result<_>>()?)
-        })
+        self.cast().narrow_any(label, try_mapping(f).into()).cast()
     }
 
     pub(crate) fn filter_labelled(
@@ -305,7 +317,7 @@ impl<'b, T: Send + 'static> Rdd<'b, T> {
 }
 
 impl AnyRdd {
-    fn narrow_any(self, label: &Arc<str>, each_chunk: EachChunk) -> Self {
+    pub(crate) fn narrow_any(self, label: &Arc<str>, each_chunk: Arc<EachChunk>) -> Self {
         Rdd::of_any(self.env.clone(), Box::new(Narrow { parent: self, label: label.clone(), each_chunk }))
     }
 

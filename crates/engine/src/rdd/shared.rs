@@ -1,23 +1,39 @@
 //! An `Rdd` that is stored in memory for a single reader, because computing it has a second result: the malformed
 //! records.
 
+use std::any::Any;
 use std::sync::atomic::AtomicBool;
 use std::sync::{Arc, Mutex, PoisonError};
 
-use super::{Compute, Feed, Out, Rdd, RddEnv, Refused};
+use super::{AnyCompute, AnyOut, AnyRdd, BoxChunk, Compute, Feed, Out, Rdd, RddEnv, Refused, box_chunk};
 use crate::exec::{Stage, Task, accumulator};
 use millpond_connector::error::Result;
 use millpond_connector::source::MalformedRecord;
 
+/// Chunks of any type, each with its number of records.
+type Chunks = Vec<(usize, Box<dyn Any + Send>)>;
+
 /// The stored partitions.
-pub(crate) struct CachedPartitions<T> {
-    parent: Rdd<'static, T>,
+pub(crate) struct CachedPartitions {
+    parent: AnyRdd,
+    box_chunk: BoxChunk,
     /// By partition; `None` after the reader has taken it.
-    partitions: Vec<Mutex<Option<Vec<Vec<T>>>>>,
+    partitions: Vec<Mutex<Option<Chunks>>>,
     done: AtomicBool,
 }
 
-impl<T: Send + 'static> Stage for CachedPartitions<T> {
+impl CachedPartitions {
+    fn compute(&self, partition: usize, task: &Task) -> Result<Chunks> {
+        let mut chunks = Vec::new();
+        self.parent.op.compute_any(partition, task, &mut |records, chunk| {
+            chunks.push((records, (self.box_chunk)(chunk)));
+            Ok(())
+        })?;
+        Ok(chunks)
+    }
+}
+
+impl Stage for CachedPartitions {
     fn dependencies(&self) -> Vec<Arc<dyn Stage>> {
         self.parent.op.dependencies()
     }
@@ -27,7 +43,7 @@ impl<T: Send + 'static> Stage for CachedPartitions<T> {
     }
 
     fn run(&self, task: &Task) -> Result<()> {
-        let chunks = self.parent.chunks(task.partition, task)?;
+        let chunks = self.compute(task.partition, task)?;
         if !task.claims() {
             return Ok(());
         }
@@ -48,39 +64,46 @@ impl<T: Send + 'static> Stage for CachedPartitions<T> {
     }
 }
 
+impl AnyRdd {
+    pub(crate) fn keep_any(self, box_chunk: BoxChunk) -> Arc<CachedPartitions> {
+        let partitions = (0..self.op.partitions()).map(|_| Mutex::default()).collect();
+        Arc::new(CachedPartitions { parent: self, box_chunk, partitions, done: AtomicBool::new(false) })
+    }
+}
+
 impl<'b, T: Send + 'static> Rdd<'b, T> {
     /// Stores the records in memory for a single reader ([`Rdd::kept`]).
-    pub(crate) fn keep(self) -> Arc<CachedPartitions<T>> {
-        let partitions = (0..self.op.partitions()).map(|_| Mutex::default()).collect();
-        Arc::new(CachedPartitions { parent: self.unbound(), partitions, done: AtomicBool::new(false) })
+    pub(crate) fn keep(self) -> Arc<CachedPartitions> {
+        self.cast().keep_any(box_chunk::<T>)
     }
 
     /// Returns the stored records as an `Rdd` for their single reader.
-    pub(crate) fn kept(env: Arc<RddEnv>, kept: Arc<CachedPartitions<T>>) -> Rdd<'b, T> {
-        Rdd::new(env, Taken(kept))
+    pub(crate) fn kept(env: Arc<RddEnv>, kept: Arc<CachedPartitions>) -> Rdd<'b, T> {
+        Rdd::of_any(env.into(), Box::new(Taken(kept))).cast()
     }
 }
 
 /// The single reader, which takes the stored partitions.
-struct Taken<T>(Arc<CachedPartitions<T>>);
+struct Taken(Arc<CachedPartitions>);
 
-impl<T: Send + 'static> Compute<T> for Taken<T> {
-    fn feed(&self) -> Feed<'_> {
-        Feed::Own(self.0.partitions.len())
+impl AnyCompute for Taken {
+    fn partitions(&self) -> usize {
+        self.0.partitions.len()
     }
 
     fn dependencies(&self) -> Vec<Arc<dyn Stage>> {
         vec![self.0.clone()]
     }
 
-    fn compute(&self, partition: usize, task: &Task, out: &mut Out<'_, T>) -> Result<()> {
+    fn compute_any(&self, partition: usize, task: &Task, out: &mut AnyOut<'_>) -> Result<()> {
         let taken = self.0.partitions[partition].lock().unwrap_or_else(PoisonError::into_inner).take();
-        match taken {
-            Some(chunks) => chunks.into_iter().try_for_each(out),
+        let chunks = match taken {
+            Some(chunks) => chunks,
             // A failed attempt took the partition. Its downstream effects were undone and count again, but the records
             // themselves are already counted.
-            None => accumulator::muted(|| self.0.parent.chunks(partition, task))?.into_iter().try_for_each(out),
-        }
+            None => accumulator::muted(|| self.0.compute(partition, task))?,
+        };
+        chunks.into_iter().try_for_each(|(records, mut chunk)| out(records, &mut *chunk))
     }
 
     fn retryable(&self) -> bool {
@@ -93,22 +116,18 @@ impl<T: Send + 'static> Compute<T> for Taken<T> {
 }
 
 /// The malformed records of a source, available after the source's records are computed.
-struct RefusedRdd<T> {
-    kept: Arc<CachedPartitions<T>>,
+struct RefusedRdd {
+    kept: Arc<CachedPartitions>,
     refused: Arc<Refused>,
 }
 
 impl Rdd<'static, MalformedRecord> {
-    pub(crate) fn refused<T: Send + 'static>(
-        env: Arc<RddEnv>,
-        kept: Arc<CachedPartitions<T>>,
-        refused: Arc<Refused>,
-    ) -> Self {
+    pub(crate) fn refused(env: Arc<RddEnv>, kept: Arc<CachedPartitions>, refused: Arc<Refused>) -> Self {
         Rdd::new(env, RefusedRdd { kept, refused })
     }
 }
 
-impl<T: Send + 'static> Compute<MalformedRecord> for RefusedRdd<T> {
+impl Compute<MalformedRecord> for RefusedRdd {
     fn feed(&self) -> Feed<'_> {
         Feed::Own(1)
     }

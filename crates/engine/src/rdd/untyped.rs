@@ -13,7 +13,7 @@ use crate::exec::{Stage, Task};
 pub(crate) enum Untyped {}
 
 /// Takes the number of records in a chunk, and its `Vec`, which it may empty.
-pub(super) type AnyOut<'a> = dyn FnMut(usize, &mut dyn Any) -> Result<()> + 'a;
+pub(crate) type AnyOut<'a> = dyn FnMut(usize, &mut dyn Any) -> Result<()> + 'a;
 
 /// A [`Compute`] of any type, whose methods are described there.
 pub(crate) trait AnyCompute: Send + Sync {
@@ -51,9 +51,21 @@ impl<T> std::ops::Deref for Op<T> {
     }
 }
 
-pub(super) fn take<T: 'static>(chunk: &mut dyn Any) -> Vec<T> {
+/// Returns a value whose type was erased.
+pub(crate) fn as_type<T: 'static>(value: &mut dyn Any) -> &mut T {
+    if let Some(value) = value.downcast_mut() { value } else { other_type() }
+}
+
+pub(crate) fn take<T: 'static>(chunk: &mut dyn Any) -> Vec<T> {
     let Some(chunk) = chunk.downcast_mut() else { other_type() };
     std::mem::take(chunk)
+}
+
+/// [`box_chunk`] for some type of records.
+pub(crate) type BoxChunk = fn(&mut dyn Any) -> Box<dyn Any + Send>;
+
+pub(crate) fn box_chunk<T: Send + 'static>(chunk: &mut dyn Any) -> Box<dyn Any + Send> {
+    Box::new(take::<T>(chunk))
 }
 
 pub(super) fn typed<'a, T: 'static>(out: &'a mut AnyOut<'_>) -> impl FnMut(Vec<T>) -> Result<()> + 'a {

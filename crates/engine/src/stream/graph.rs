@@ -16,7 +16,7 @@ use millpond_connector::cluster::TaskStorage;
 use millpond_connector::error::{Error, Result};
 use millpond_connector::guard::UserCode;
 use millpond_connector::remedy::FOR_EACH;
-use millpond_connector::sink::{IntoSink, Sink};
+use millpond_connector::sink::Sink;
 
 /// Maximum number of accumulators per pipeline.
 const MAX_ACCUMULATORS: usize = 1000;
@@ -375,9 +375,13 @@ impl Graph<'_> {
     }
 
     /// Adds a sink. Returns its name, its number and whether it also needs the values before encoding.
-    pub(crate) fn add_sink(&self, name: &str, sink: impl IntoSink, upstream: &[Arc<str>]) -> (Arc<str>, usize, bool) {
+    pub(crate) fn add_sink(
+        &self,
+        name: &str,
+        (sink, at_least_once): (Box<dyn Sink>, bool),
+        upstream: &[Arc<str>],
+    ) -> (Arc<str>, usize, bool) {
         let name = self.name(name, "sink", "", upstream);
-        let (sink, at_least_once) = sink.into_sink();
         let sink = match &self.described.replace.sink {
             Some(replace) => replace(&name, sink),
             None => sink,

@@ -208,25 +208,21 @@ impl<'g, T: Send + 'static> DStream<'g, T> {
 
     /// Converts to or from a stream of [`Untyped`] records. What depends on their type is left out.
     fn cast<U>(self) -> DStream<'g, U> {
-        let DStream {
-            graph, node, label, upstream, kept, slide_ms, remembered, scope, lineage, source, operator, ..
-        } = self;
-        let (node, merge, is_removal) = (RefCell::new(node.into_inner().cast()), None, None);
         DStream {
-            graph,
-            node,
-            label,
-            upstream,
-            kept,
-            slide_ms,
-            remembered,
-            scope,
-            lineage,
-            merge,
-            is_removal,
+            node: RefCell::new(self.node().cast()),
+            graph: self.graph,
+            label: self.label,
+            upstream: self.upstream,
+            kept: self.kept,
+            slide_ms: self.slide_ms,
+            remembered: self.remembered,
+            scope: self.scope,
+            lineage: self.lineage,
+            source: self.source,
+            operator: self.operator,
+            merge: None,
+            is_removal: None,
             retracts: false,
-            source,
-            operator,
         }
     }
 

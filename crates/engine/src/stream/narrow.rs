@@ -7,7 +7,7 @@ use serde::de::DeserializeOwned;
 
 use super::{DStream, Graph, Upstream};
 use crate::exec::pulsing;
-use crate::rdd::{Rdd, StorageLevel, in_chunks};
+use crate::rdd::{EachChunk, Rdd, StorageLevel, Untyped, in_chunks, mapping, try_mapping};
 use millpond_connector::error::{BoxError, Error, Result};
 
 impl<'g, T: Send + 'static> DStream<'g, T> {
@@ -22,12 +22,7 @@ impl<'g, T: Send + 'static> DStream<'g, T> {
     /// # }
     /// ```
     pub fn map<U: Send + 'static>(self, f: impl Fn(T) -> U + Send + Sync + 'static) -> DStream<'g, U> {
-        let (f, scope) = (Arc::new(f), self.scope.with_new_keys());
-        let mapped = self.apply("map", move |rdd, label, _| {
-            let f = f.clone();
-            Ok(rdd.map_labelled(label, move |record| f(record)))
-        });
-        mapped.in_scope(scope)
+        self.cast().map_any("map", mapping(f)).cast()
     }
 
     /// As [`map`](DStream::map) with a function that can fail: an error fails the task as a panic does.
@@ -42,12 +37,7 @@ impl<'g, T: Send + 'static> DStream<'g, T> {
         self,
         f: impl Fn(T) -> Result<U, E> + Send + Sync + 'static,
     ) -> DStream<'g, U> {
-        let (f, scope) = (Arc::new(f), self.scope.with_new_keys());
-        let mapped = self.apply("try_map", move |rdd, label, _| {
-            let f = f.clone();
-            Ok(rdd.try_map_labelled(label, move |record| f(record).map_err(failed)))
-        });
-        mapped.in_scope(scope)
+        self.cast().map_any("try_map", try_mapping(move |record| f(record).map_err(failed))).cast()
     }
 
     /// Any number of records for each. The function must be deterministic.
@@ -367,6 +357,14 @@ impl<'g, T: Send + 'static> DStream<'g, T> {
             Ok(partial.gather().map_partitions_labelled(label, move |records| records.reduce(|a, b| all(a, b))))
         });
         reduced.in_scope(scope)
+    }
+}
+
+impl DStream<'_, Untyped> {
+    /// Adds an operator that has one result for each record.
+    fn map_any(self, operator: &str, each_chunk: Box<EachChunk>) -> Self {
+        let (each_chunk, scope) = (Arc::<EachChunk>::from(each_chunk), self.scope.with_new_keys());
+        self.apply(operator, move |rdd, label, _| Ok(rdd.narrow_any(label, each_chunk.clone()))).in_scope(scope)
     }
 }
 

@@ -1,5 +1,6 @@
 //! Where streams end: sinks, `for_each_rdd`, `print`.
 
+use std::any::Any;
 use std::io::Write;
 use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
@@ -10,10 +11,10 @@ use super::run::for_user;
 use super::scope::Scope;
 use super::{BatchRun, DStream, OutputTarget};
 use crate::exec::{Effect, Stage, Task, run_stages};
-use crate::rdd::Rdd;
+use crate::rdd::{AnyRdd, Rdd, Untyped, take};
 use millpond_connector::error::{BoxError, Error, ErrorKind, Result};
 use millpond_connector::remedy::FOR_EACH;
-use millpond_connector::sink::{Encode as _, EncodedSink, IntoSink, Records};
+use millpond_connector::sink::{Encode as _, EncodedSink, IntoSink, Records, Sink};
 use millpond_connector::source::MalformedRecord;
 use millpond_connector::time::BatchTime;
 
@@ -51,30 +52,48 @@ impl Effect for HandOver {
 /// Returns a record's value, for tests.
 type ToValue<T> = fn(&T) -> serde_json::Result<serde_json::Value>;
 
-struct SinkOutput<T, F> {
-    name: Arc<str>,
-    number: usize,
-    keep_values: Option<ToValue<T>>,
-    has_tombstones: bool,
-    node: super::Node<T>,
-    encode: Arc<F>,
+/// Encodes a chunk of any type. With the flag, it also keeps the values of the records.
+pub(super) type EncodeChunk = dyn Fn(&mut dyn Any, &Task, bool, &mut Records) -> Result<()> + Send + Sync;
+
+fn chunk_encoder<T: 'static>(
+    to_value: Option<ToValue<T>>,
+    encode: impl Fn(&T, BatchTime, &mut Records) -> Result<()> + Send + Sync + 'static,
+) -> Box<EncodeChunk> {
+    Box::new(move |chunk, task, keep_values, records| {
+        let chunk = take::<T>(chunk);
+        for record in &chunk {
+            task.watch().go_on()?;
+            encode(record, task.batch, records).map_err(Error::or_later)?;
+        }
+        if keep_values && let Some(to_value) = to_value {
+            for record in &chunk {
+                records.values.push(to_value(record).map_err(encoding_failed)?);
+            }
+        }
+        Ok(())
+    })
 }
 
-struct SinkStage<T, F> {
-    label: Arc<str>,
-    rdd: Rdd<'static, T>,
-    keep_values: Option<ToValue<T>>,
+struct SinkOutput {
+    name: Arc<str>,
+    number: usize,
+    keep_values: bool,
     has_tombstones: bool,
-    encode: Arc<F>,
+    node: super::Node,
+    encode: Arc<EncodeChunk>,
+}
+
+struct SinkStage {
+    label: Arc<str>,
+    rdd: AnyRdd,
+    keep_values: bool,
+    has_tombstones: bool,
+    encode: Arc<EncodeChunk>,
     target: Arc<OutputTarget>,
     done: AtomicBool,
 }
 
-impl<T, F> Output for SinkOutput<T, F>
-where
-    T: Send + 'static,
-    F: Fn(&T, BatchTime, &mut Records) -> Result<()> + Send + Sync + 'static,
-{
+impl Output for SinkOutput {
     fn name(&self) -> &str {
         &self.name
     }
@@ -94,11 +113,7 @@ where
     }
 }
 
-impl<T, F> Stage for SinkStage<T, F>
-where
-    T: Send + 'static,
-    F: Fn(&T, BatchTime, &mut Records) -> Result<()> + Send + Sync,
-{
+impl Stage for SinkStage {
     fn dependencies(&self) -> Vec<Arc<dyn Stage>> {
         self.rdd.op.dependencies()
     }
@@ -108,20 +123,10 @@ where
     }
 
     fn run(&self, task: &Task) -> Result<()> {
-        let mut records =
-            Records::for_sink(self.has_tombstones, self.target.is_written() && self.keep_values.is_none());
-        self.rdd.op.compute(task.partition, task, &mut |chunk| {
-            task.enter_with(&self.label, chunk.len());
-            for record in &chunk {
-                task.watch().go_on()?;
-                (self.encode)(record, task.batch, &mut records).map_err(Error::or_later)?;
-            }
-            if let Some(to_value) = self.keep_values {
-                for record in &chunk {
-                    records.values.push(to_value(record).map_err(encoding_failed)?);
-                }
-            }
-            Ok(())
+        let mut records = Records::for_sink(self.has_tombstones, self.target.is_written() && !self.keep_values);
+        self.rdd.op.compute_any(task.partition, task, &mut |count, chunk| {
+            task.enter_with(&self.label, count);
+            (self.encode)(chunk, task, self.keep_values, &mut records)
         })?;
         task.stage(HandOver { batch: task.batch, partition: task.partition, records, target: self.target.clone() });
         Ok(())
@@ -150,7 +155,8 @@ pub(super) fn sink_output<T: Send + 'static>(
     node: super::Node<T>,
     encode: impl Fn(&T, BatchTime, &mut Records) -> Result<()> + Send + Sync + 'static,
 ) -> Box<dyn Output> {
-    Box::new(SinkOutput { name, number, keep_values: None, has_tombstones: false, node, encode: Arc::new(encode) })
+    let (node, encode) = (node.cast(), chunk_encoder(None, encode).into());
+    Box::new(SinkOutput { name, number, keep_values: false, has_tombstones: false, node, encode })
 }
 
 pub(super) fn encoding_failed(error: impl Into<BoxError>) -> Error {
@@ -211,6 +217,19 @@ impl<'g, T: Serialize + Send + 'static> DStream<'g, T> {
         );
     }
 
+    /// Returns what encodes the chunks of this stream for a sink.
+    pub(super) fn encoder(
+        &self,
+        to_value: ToValue<T>,
+        encode: impl Fn(&T, BatchTime, &mut Records) -> Result<()> + Send + Sync + 'static,
+    ) -> Box<EncodeChunk> {
+        let is_removal = self.is_removal;
+        chunk_encoder(Some(to_value), move |record, time, out| {
+            out.is_removal = is_removal.is_some_and(|is_removal| is_removal(record));
+            encode(record, time, out)
+        })
+    }
+
     pub(super) fn sink_encoded(
         self,
         name: &str,
@@ -218,21 +237,8 @@ impl<'g, T: Serialize + Send + 'static> DStream<'g, T> {
         to_value: ToValue<T>,
         encode: impl Fn(&T, BatchTime, &mut Records) -> Result<()> + Send + Sync + 'static,
     ) {
-        self.needs_complete_results();
-        let has_tombstones = sink.takes_tombstones();
-        if has_tombstones {
-            self.graph.with_parts(|parts| parts.outlets.needs_removals(&self.upstream));
-        }
-        let (name, number, keep_values) = self.graph.add_sink(name, sink, &self.upstream);
-        self.graph.note_steps(&name, &self.lineage);
-        let (keep_values, is_removal) = (keep_values.then_some(to_value), self.is_removal);
-        let encode = move |record: &T, time, out: &mut Records| {
-            out.is_removal = is_removal.is_some_and(|is_removal| is_removal(record));
-            encode(record, time, out)
-        };
-        let output =
-            SinkOutput { name, number, keep_values, has_tombstones, node: self.node(), encode: Arc::new(encode) };
-        self.graph.add_output(Box::new(output));
+        let encode = self.encoder(to_value, encode);
+        self.cast().sink_any(name, sink.takes_tombstones(), sink.into_sink(), encode);
     }
 
     /// Commits each batch's records to a sink, each as a key and a value. See [`sink_records`](DStream::sink_records).
@@ -284,6 +290,25 @@ impl<'g, T: Serialize + Send + 'static> DStream<'g, T> {
                 Ok(())
             },
         );
+    }
+}
+
+impl DStream<'_, Untyped> {
+    pub(super) fn sink_any(
+        self,
+        name: &str,
+        has_tombstones: bool,
+        sink: (Box<dyn Sink>, bool),
+        encode: Box<EncodeChunk>,
+    ) {
+        self.needs_complete_results();
+        if has_tombstones {
+            self.graph.with_parts(|parts| parts.outlets.needs_removals(&self.upstream));
+        }
+        let (name, number, keep_values) = self.graph.add_sink(name, sink, &self.upstream);
+        self.graph.note_steps(&name, &self.lineage);
+        let output = SinkOutput { name, number, keep_values, has_tombstones, node: self.node(), encode: encode.into() };
+        self.graph.add_output(Box::new(output));
     }
 }
 

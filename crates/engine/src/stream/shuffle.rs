@@ -6,11 +6,11 @@ use std::sync::Arc;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
-use super::output::sink_output;
+use super::output::{EncodeChunk, sink_output};
 use super::scope::Scope;
 use super::{BatchOutputs, BatchRun, DStream, Node, Output, Route};
-use crate::rdd::Key;
-use millpond_connector::cluster::{SHARDS, Shuffle};
+use crate::rdd::{Key, Untyped};
+use millpond_connector::cluster::{SHARDS, Shuffle, Shuffled, TaskStorage};
 use millpond_connector::codec::{self, Codec, KeyCodec, Shaped};
 use millpond_connector::error::{Error, ErrorKind, Result};
 use millpond_connector::rules::Rules;
@@ -101,15 +101,10 @@ impl<'g, T: Serialize + DeserializeOwned + Send + 'static> DStream<'g, T> {
         let graph = self.graph.clone();
         let Some(storage) = graph.cluster() else { return self };
         let name = &graph.first_name(name);
-        let Shuffle { sink, source } = storage.log.shuffle(name);
-        let (wire, outgoing, retracts) = (Wire::new(), self.outgoing(1), self.retracts);
-        self.sink_encoded(
-            &format!("{name}.out"),
-            Boxed(sink),
-            |record| serde_json::to_value(record),
-            move |record, _, out| wire.to_shard(0, &(), record, out),
-        );
-        let received = graph.add_shuffle(name, source, |_| Route::ByShard, outgoing).divisible(true);
+        let (wire, retracts) = (Wire::new(), self.retracts);
+        let encode = self
+            .encoder(|record| serde_json::to_value(record), move |record, _, out| wire.to_shard(0, &(), record, out));
+        let received = self.cast().send(storage, name, 1, encode, |_| Route::ByShard).divisible(true);
         let records = received.try_map(move |record| wire.value(&record.value));
         if retracts { records } else { records.screened(name) }.in_scope(Scope::Gathered)
     }
@@ -130,11 +125,28 @@ impl<'g, T: Serialize + DeserializeOwned + Send + 'static> DStream<'g, T> {
         trailer: Node<U>,
         encode_trailer: impl Fn(&U, BatchTime, &mut Records) -> Result<()> + Send + Sync + 'static,
     ) {
-        let (name, number, _) = self.graph.add_sink(name, sink, &self.upstream);
+        let (name, number, _) = self.graph.add_sink(name, sink.into_sink(), &self.upstream);
         self.graph.note_steps(&name, &self.lineage);
         let records = sink_output((name.clone(), number), self.node(), encode);
         let trailer = sink_output((name, number), trailer, encode_trailer);
         self.graph.add_output(Box::new(WithTrailer { records, trailer }));
+    }
+}
+
+impl<'g> DStream<'g, Untyped> {
+    /// Sends the records through the shuffle `name` to the first `readers` tasks. Returns those that this task receives.
+    pub(super) fn send(
+        self,
+        storage: &TaskStorage,
+        name: &str,
+        readers: u32,
+        encode: Box<EncodeChunk>,
+        route: fn(&Shuffled) -> Route,
+    ) -> DStream<'g, Shuffled> {
+        let Shuffle { sink, source } = storage.log.shuffle(name);
+        let (graph, outgoing, sink) = (self.graph(), self.outgoing(readers), Boxed(sink));
+        self.sink_any(&format!("{name}.out"), sink.takes_tombstones(), sink.into_sink(), encode);
+        graph.add_shuffle(name, source, route, outgoing)
     }
 }
 

@@ -11,7 +11,7 @@ use millpond_state::{KeyBlock, PartitionGuard, Slot, prefetch_key};
 
 use super::DStream;
 use super::outside::json;
-use super::state::{Gathered, KeyedBatch, StagedState, Times, find};
+use super::state::{KeyedBatch, KeyedState, StagedState, Times, find};
 use super::updates::{END, Group, Updated, Updates, Values};
 use crate::exec::Task;
 use crate::rdd::{Bucket, Compute, Feed, Key, Keyed, Out, Value};
@@ -213,7 +213,7 @@ impl<'g, K: Key, V: Send + 'static> DStream<'g, (K, V)> {
         let (f, scratch) = (Arc::new(f), Arc::new(Scratch::default()));
         let (scope, repeats) = (self.scope.combined(), f.others.is_some());
         let needs_removals = self.graph.with_parts(|parts| parts.outlets.omits_removals(name));
-        let mut updated = self.keyed_operator(name, kind, None, move |batch, _| {
+        let mut updated = self.keyed_operator(name, kind, KeyedState::add_plain, move |batch, _| {
             Ok(UpdateRdd {
                 batch,
                 f: f.clone(),
@@ -338,7 +338,7 @@ impl<K: Key, V: Send + 'static, S: Value, O> UpdateRdd<K, V, S, O> {
     ) -> Result<(PartitionGuard<S>, Option<Times>)> {
         let mut state = self.batch.keyed.plain()?.partition(partition);
         let times = self.batch.keyed.begin(&self.batch.opened, &mut state, partition, &self.batch.env)?;
-        let count: usize = buckets.iter().map(Bucket::len).sum();
+        let count = Bucket::total(&buckets);
         if count >= END as usize {
             return Err(Error::new(
                 ErrorKind::Configuration,
@@ -349,7 +349,7 @@ impl<K: Key, V: Send + 'static, S: Value, O> UpdateRdd<K, V, S, O> {
         // The key of each group, taken from its first record.
         let mut keys = Vec::new();
         let (mut block, mut slots) = (KeyBlock::default(), Vec::with_capacity(KeyBlock::KEYS));
-        for piece in buckets.into_iter().flat_map(Bucket::into_pieces) {
+        for piece in Bucket::all_pieces(buckets) {
             let mut records = piece.into_iter();
             while !records.as_slice().is_empty() {
                 let rest = records.as_slice();
@@ -368,8 +368,7 @@ impl<K: Key, V: Send + 'static, S: Value, O> UpdateRdd<K, V, S, O> {
         let mut omitted = 0;
         let mut keys = keys.into_iter();
         // When every key is visited, collect them during the visit: changed states may not be readable afterwards.
-        let mut gathered = (self.f.others.is_some() && self.batch.snapshots.is_some())
-            .then(|| Gathered::new(&self.batch.label, self.batch.env.partitions));
+        let mut gathered = (self.f.others.is_some() && self.batch.snapshots.is_some()).then(|| self.batch.gathered());
         for (number, chunk) in groups.groups.chunks(room).enumerate() {
             // The next operator reads them.
             keys.as_slice().iter().take(chunk.len()).for_each(prefetch_key);
@@ -438,7 +437,7 @@ impl<K: Key, V: Send + 'static, S: Value, O> UpdateRdd<K, V, S, O> {
         if let Some(snapshots) = &self.batch.snapshots {
             let gathered = match gathered {
                 Some(gathered) => gathered,
-                None => Gathered::new(&self.batch.label, self.batch.env.partitions).all(&mut state, |state| state)?,
+                None => self.batch.gathered().all(&mut state, |state| state)?,
             };
             snapshots.set(partition, gathered);
         }

@@ -11,9 +11,9 @@ use millpond_state::{KeyBytes, Operator, PartitionGuard, Slot, hash};
 use serde::{Deserialize, Serialize};
 
 use super::edits::Stamped;
-use super::times::{Rank, Removals, Times, Truncations, Version, truncated_ms};
+use super::times::{FoundTruncations, Rank, Removals, Times, Truncations, Version, truncated_ms};
 use crate::exec::{Stage, Task, run_stages};
-use crate::rdd::{Key, Keyed, KeyedExchange, Value, shuffle};
+use crate::rdd::{Bucket, Key, Keyed, KeyedExchange, Value, filled, shuffle};
 use crate::stream::state::{ComputeOnce, StagedState, Stateful, look_up_encoded};
 use crate::stream::{BatchOutputs, BatchRun, Node, Output};
 use millpond_connector::codec;
@@ -46,7 +46,7 @@ impl<K: Key, R: Value> TableOperator<K, R> {
     /// Returns the stage that collects the edits. All readers of a batch get the same one.
     pub(super) fn batch(&self, run: &Arc<BatchRun>) -> Result<Arc<TableBatch<K, R>>> {
         run.once(self.memo, || {
-            let truncations = Arc::<Mutex<Truncations>>::default();
+            let truncations = Arc::<FoundTruncations>::default();
             let found = truncations.clone();
             let rows = self.edits.rdd(run)?.narrow(&self.name, move |chunk, out| {
                 let mut rows = Vec::with_capacity(chunk.len());
@@ -54,12 +54,7 @@ impl<K: Key, R: Value> TableOperator<K, R> {
                     match edit {
                         TableEdit::Row { key, generation, edit } => rows.push((key, (generation, edit, stamp))),
                         // Generations never decrease, so the place of this edit within the batch does not matter.
-                        TableEdit::RemoveOlder(generation) => {
-                            _ = found
-                                .lock()
-                                .unwrap_or_else(PoisonError::into_inner)
-                                .insert((generation, stamp.time_ms.unwrap_or(0)))
-                        }
+                        TableEdit::RemoveOlder(generation) => found.add(generation, stamp.time_ms.unwrap_or(0)),
                     }
                 }
                 out(rows)
@@ -71,7 +66,7 @@ impl<K: Key, R: Value> TableOperator<K, R> {
                 state: self.state.operator()?,
                 truncations,
                 times: self.times.clone(),
-                edited: (0..run.env.partitions).map(|_| Mutex::new(Edited::new())).collect(),
+                edited: filled(run.env.partitions, || Mutex::new(Edited::new())),
                 done: AtomicBool::new(false),
             }))
         })
@@ -144,7 +139,7 @@ pub(super) struct TableBatch<K, R> {
     exchange: KeyedExchange<K, Edit<R>>,
     patch: Patch<R>,
     state: Operator<Stored<R>>,
-    truncations: Arc<Mutex<Truncations>>,
+    truncations: Arc<FoundTruncations>,
     pub(super) times: Arc<Times<R>>,
     edited: Vec<Mutex<Edited<R>>>,
     done: AtomicBool,
@@ -158,11 +153,11 @@ impl<K, R: Value> TableBatch<K, R> {
 
     /// Returns the lowest generation that survives the batch; 0 if all do.
     pub(super) fn oldest(&self) -> u64 {
-        self.truncations().last().map_or(0, |(generation, _)| *generation)
+        self.truncations.highest_generation()
     }
 
     pub(super) fn truncations(&self) -> Truncations {
-        self.truncations.lock().unwrap_or_else(PoisonError::into_inner).clone()
+        self.truncations.all()
     }
 }
 
@@ -201,7 +196,8 @@ impl<K: Key, R: Value> Stage for TableBatch<K, R> {
             let mut bytes = Vec::new();
             rows.encode_stable(row, &mut bytes).map(|()| bytes)
         };
-        for Keyed { key, value: (mut generation, edit, stamp), .. } in buckets.into_iter().flatten() {
+        for Keyed { key, value: (mut generation, edit, stamp), .. } in Bucket::all_pieces(buckets).into_iter().flatten()
+        {
             let key = KeyBytes::encode_with(state.key_codec(), &key)?;
             let before =
                 if needs_row(&edit) { slots.next().and_then(|slot| edited.newest(&state, slot)) } else { None };
@@ -225,12 +221,13 @@ impl<K: Key, R: Value> Stage for TableBatch<K, R> {
                 edited.versions.push((time_ms, key.clone(), Version { row: row.clone(), is_copy: stamp.is_copy }));
             }
             if let Some(rank) = Rank::of(stamp).filter(|_| is_ranked) {
-                let newest =
-                    ranked.or_else(|| edited.removals.get(key.as_bytes()).or(removed.get(key.as_bytes())).copied());
+                let newest = ranked.or_else(|| edited.removals.get(&key).or(removed.get(&key)));
                 if newest.is_some_and(|newest| newest.overrules(rank, is_versioned)) {
                     continue;
                 }
-                edited.removals.extend(row.is_none().then(|| (key.as_bytes().to_vec(), rank)));
+                if row.is_none() {
+                    edited.removals.insert(&key, rank);
+                }
                 generation = rank.0;
             }
             edited.set(key, row.map(|row| Stored { row, generation }));

@@ -4,9 +4,9 @@ use millpond_state::{KeyBytes, hash};
 
 use crate::rdd::{Key, Value};
 use crate::stream::scope::Scope;
-use crate::stream::shuffle::{Boxed, Wire};
+use crate::stream::shuffle::Wire;
 use crate::stream::{DStream, Route};
-use millpond_connector::cluster::{SHARDS, Shuffle, Shuffled, task_of_shard};
+use millpond_connector::cluster::{SHARDS, Shuffled, task_of_shard};
 use millpond_connector::codec::{self, KeyCodec};
 use millpond_connector::error::{Error, ErrorKind};
 use millpond_connector::rules::Rules;
@@ -51,14 +51,9 @@ pub(super) fn to_tasks<'g, K: Key, R: Value>(
     let graph = edits.graph();
     let Some(storage) = graph.cluster() else { return edits.in_scope(Scope::WholeKeys) };
     let name = &graph.first_name(name);
-    let Shuffle { sink, source } = storage.log.shuffle(name);
-    let mut first_shards: Vec<u8> = (0..=u8::MAX).collect();
-    first_shards.dedup_by_key(|shard| task_of_shard(*shard, storage.task.count));
+    let first_shards = first_shards(storage.task.count);
     let (wire, keys) = (Wire::new(), graph.key_type::<K>(name));
-    let outgoing = edits.outgoing(storage.task.count);
-    edits.sink_encoded(
-        &format!("{name}.out"),
-        Boxed(sink),
+    let encode = edits.encoder(
         |(_, edit)| serde_json::to_value(edit),
         move |(stamp, edit), _, out| {
             let note = Some(stamp).filter(|stamp| stamp.time_ms.is_some() && Rules::of_batch() >= Rules::Third);
@@ -73,12 +68,20 @@ pub(super) fn to_tasks<'g, K: Key, R: Value>(
         Ok(TableEdit::<K, R>::RemoveOlder(_)) => Route::ToAll,
         _ => Route::ByShard,
     };
-    graph
-        .add_shuffle(name, source, route, outgoing)
+    edits
+        .cast()
+        .send(storage, name, storage.task.count, encode, route)
         .try_map(move |record| {
             let stamp = record.key.get(1..).filter(|note| !note.is_empty()).map(codec::decode).transpose()?;
             wire.value(&record.value).map(|edit| (stamp.unwrap_or_default(), edit))
         })
         .screened(name)
         .in_scope(Scope::WholeKeys)
+}
+
+/// Returns one shard of each task.
+fn first_shards(tasks: u32) -> Vec<u8> {
+    let mut shards: Vec<u8> = (0..=u8::MAX).collect();
+    shards.dedup_by_key(|shard| task_of_shard(*shard, tasks));
+    shards
 }

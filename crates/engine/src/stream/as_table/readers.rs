@@ -6,7 +6,7 @@ use super::Difference;
 use super::batch::TableBatch;
 use super::times::{Version, truncated_ms};
 use crate::exec::{Stage, Task};
-use crate::rdd::{Compute, Feed, Key, KeyedExchange, Out, Value, in_chunks};
+use crate::rdd::{Bucket, Compute, Feed, Key, KeyedExchange, Out, Value, in_chunks};
 use crate::stream::state::look_up;
 use millpond_connector::codec;
 use millpond_connector::doubt::{Doubt, Doubts};
@@ -140,7 +140,7 @@ impl<K: Key, V: Send + 'static, R: Value> Compute<(K, (V, Option<R>))> for Joine
         let (edited, mut state) = self.table.lock(partition);
         let (slots, oldest) = (look_up(&mut state, &buckets)?, self.table.oldest());
         let mut unmatched = 0;
-        let joined = buckets.into_iter().flatten().zip(slots).map(|(record, slot)| {
+        let joined = Bucket::all_pieces(buckets).into_iter().flatten().zip(slots).map(|(record, slot)| {
             let stored = edited.newest(&state, slot).filter(|stored| stored.generation >= oldest);
             unmatched += u64::from(stored.is_none());
             (record.key, (record.value, stored.map(|stored| stored.row.clone())))

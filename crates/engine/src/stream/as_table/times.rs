@@ -1,7 +1,7 @@
 //! The times of a table's rows: since when each is valid, and which of two changes is the newer one.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::{Arc, OnceLock};
+use std::sync::{Arc, Mutex, OnceLock, PoisonError};
 
 use millpond_connector::doubt::{Doubt, Doubts};
 use millpond_connector::error::{Error, ErrorKind, Result};
@@ -34,6 +34,24 @@ impl<R> Version<R> {
 /// The edits of a batch that remove all rows below a generation, each with its time.
 pub(super) type Truncations = BTreeSet<(u64, u64)>;
 
+/// Collects the [`Truncations`] that the tasks of a batch find.
+#[derive(Default)]
+pub(super) struct FoundTruncations(Mutex<Truncations>);
+
+impl FoundTruncations {
+    pub(super) fn add(&self, generation: u64, time_ms: u64) {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner).insert((generation, time_ms));
+    }
+
+    pub(super) fn all(&self) -> Truncations {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner).clone()
+    }
+
+    pub(super) fn highest_generation(&self) -> u64 {
+        self.all().last().map_or(0, |(generation, _)| *generation)
+    }
+}
+
 /// Returns when a row of this generation was removed, if it was.
 pub(super) fn truncated_ms(truncations: &Truncations, generation: u64) -> Option<u64> {
     truncations.range((generation.checked_add(1)?, 0)..).next().map(|(_, time_ms)| *time_ms)
@@ -59,7 +77,19 @@ impl Rank {
 }
 
 /// By encoded key.
-pub(super) type Removals = BTreeMap<Vec<u8>, Rank>;
+#[derive(Default)]
+pub(super) struct Removals(BTreeMap<Vec<u8>, Rank>);
+
+impl Removals {
+    pub(super) fn get(&self, key: &KeyBytes) -> Option<Rank> {
+        self.0.get(key.as_bytes()).copied()
+    }
+
+    pub(super) fn insert(&mut self, key: &KeyBytes, rank: Rank) {
+        self.0.insert(key.as_bytes().to_vec(), rank);
+    }
+}
+
 pub(super) type ValidFrom<R> = Box<dyn Fn(&R) -> u64 + Send + Sync>;
 
 pub(super) struct Times<R> {
@@ -123,17 +153,16 @@ impl<R> Times<R> {
 impl StoredRemovals {
     /// Returns the removals of these keys in earlier batches.
     pub(super) fn removals_of(&self, partition: usize, keys: &[KeyBytes]) -> Result<Removals> {
-        let Some(stored) = self.0.operator().ok().filter(|_| !keys.is_empty()) else { return Ok(Removals::new()) };
+        let Some(stored) = self.0.operator().ok().filter(|_| !keys.is_empty()) else { return Ok(Removals::default()) };
         let mut rows = stored.partition(partition);
         let slots = look_up_encoded(&mut rows, keys.iter().map(KeyBytes::as_bytes))?;
-        Ok(slots
-            .into_iter()
-            .filter_map(|slot| rows.get(slot).map(|row| (rows.key(slot).to_vec(), Rank(row.0))))
-            .collect())
+        let found =
+            slots.into_iter().filter_map(|slot| rows.get(slot).map(|row| (rows.key(slot).to_vec(), Rank(row.0))));
+        Ok(Removals(found.collect()))
     }
 
     /// Stores the removals of a batch, and forgets old ones.
-    pub(super) fn keep_removals(&self, task: &Task, removals: &Removals, interval_ms: u64) -> Result<()> {
+    pub(super) fn keep_removals(&self, task: &Task, Removals(removals): &Removals, interval_ms: u64) -> Result<()> {
         let batch_ms = task.batch.as_ms();
         let sweeps = batch_ms % SWEEP_MS < interval_ms;
         let Some(stored) = self.0.operator().ok().filter(|_| sweeps || !removals.is_empty()) else { return Ok(()) };

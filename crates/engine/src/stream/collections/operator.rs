@@ -45,7 +45,7 @@ impl<'g, K: Key, V: Send + 'static> DStream<'g, (K, V)> {
         graph.add_operator(expiry.clone());
         let (times, salts) = (expiry.clone(), shared.salts.clone());
         graph.schedule(Box::new(move |env| Times::due_ms(&times.operator()?, &salts, env)));
-        let mut stream = self.keyed_operator(name, C::KIND, None, move |batch, _| {
+        let mut stream = self.keyed_operator(name, C::KIND, KeyedState::add_rows, move |batch, _| {
             Ok(CollectionRdd { batch, expiry: expiry.operator()?, shared: shared.clone() })
         });
         let sizes = stream.operator.take().expect("a keyed operator has state");

@@ -94,14 +94,11 @@ pub(super) struct Inputs {
     guards: Operator<Safeguards>,
 }
 
+pub(super) type InputsOf = Box<dyn Fn(&BatchRun) -> Result<Inputs> + Send + Sync>;
+
 impl Inputs {
     /// Adds the state of the part `name` to a graph. Returns a function that returns its inputs in a batch.
-    pub(super) fn register(
-        graph: &Graph<'_>,
-        name: &str,
-        origins: Vec<Origin>,
-        in_silence: Silences,
-    ) -> impl Fn(&BatchRun) -> Result<Inputs> + use<> {
+    pub(super) fn register(graph: &Graph<'_>, name: &str, origins: Vec<Origin>, in_silence: Silences) -> InputsOf {
         let state = Stateful::<Safeguards>::new::<(u8, u32)>(format!("{name}/safeguards").into(), "watermark");
         // Other tasks have other partitions.
         state.divide.get_or_init(|| {
@@ -109,7 +106,7 @@ impl Inputs {
         });
         graph.add_operator(state.clone());
         let salts = Arc::<Salts>::default();
-        move |run| {
+        Box::new(move |run| {
             let read = |origin: &Origin| Ok((origin.clone(), (origin.source.reading)(run)?));
             let (readings, guards) = (origins.iter().map(read).collect::<Result<_>>()?, state.operator()?);
             Ok(Inputs {
@@ -120,7 +117,7 @@ impl Inputs {
                 elapsed_ms: run.elapsed_ms,
                 guards,
             })
-        }
+        })
     }
 
     pub(super) fn describe_late(&self, behind_ms: u64, late_by_pacing: u64) -> String {

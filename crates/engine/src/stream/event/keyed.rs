@@ -4,36 +4,29 @@
 //! watermark after it.
 
 use std::collections::BTreeMap;
-use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, OnceLock};
 
-use super::agenda::Agenda;
-use super::floors::{Floors, Span};
-use super::rules::{Call, CallOf, Holds, Made, Rules};
-use crate::exec::blame::for_key;
 use millpond_connector::codec;
-use millpond_connector::controls;
-use millpond_connector::doubt::{Doubt, Doubts};
 use millpond_connector::error::Result;
-use millpond_connector::rules::Rules as Release;
 use millpond_connector::source::chunk_len;
-use millpond_state::{KeyBytes, Measure, Operator, PartitionGuard, Slot};
+use millpond_state::{KeyBytes, Measure, PartitionGuard, Slot};
 use serde::{Deserialize, Serialize};
+
+use super::agenda::Agenda;
+use super::floors::Span;
+use super::late::Late;
+use super::mark::Mark;
+use super::pass::{EventBatch, Pass};
+use super::rules::{Call, CallOf, Made, Rules};
+use crate::exec::blame::for_key;
+use crate::exec::{Effect, Task, Trial};
+use crate::rdd::{Bucket, Compute, Feed, Key, Keyed, Out, Value};
+use crate::stream::state::{
+    ComputeOnce, Entered, Item, KeyedBatch, Overflow, PageTable, for_each_due, for_each_looked_up,
+};
 
 /// A larger result is left out of its dead letter, which has to fit into a record of Kafka.
 const SHOWN_BYTES: usize = 256 << 10;
-
-use super::inputs::{Advanced, Inputs};
-use super::late::{Late, Lates};
-use super::mark::Mark;
-use super::progress::Progress;
-use super::reading::{Reading, Report};
-use super::watermarks::InSilence;
-use crate::exec::{Effect, EventTime, Task, Trial};
-use crate::rdd::{Bucket, Compute, Feed, Key, Keyed, Out, Value};
-use crate::stream::state::{
-    ComputeOnce, Entered, Entries, KeyedBatch, PageTable, PartitionKeys, Row, Times, for_each_due, for_each_looked_up,
-};
 
 /// The state of a key.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
@@ -60,26 +53,10 @@ pub(super) type KeepLate<T> = Box<dyn Fn(usize, Vec<Late<T>>) + Send + Sync>;
 
 pub(super) struct EventRdd<K, V, R: Rules<V>> {
     pub(super) batch: KeyedBatch<K, (u64, V), OfKey<R::State>>,
-    pub(super) inputs: Inputs,
-    /// The application has several tasks.
-    pub(super) has_tasks: bool,
-    /// With several tasks, unless the batch was missed: the progress of the inputs.
-    pub(super) progress: Option<Operator<Progress>>,
-    /// Where this operator reports its watermark.
-    pub(super) own: Arc<Reading>,
-    pub(super) ends: Operator<Row>,
-    pub(super) noted: Operator<Noted>,
-    pub(super) floors: Arc<Floors>,
+    pub(super) event: EventBatch,
     pub(super) late: Option<KeepLate<(K, V)>>,
-    pub(super) lates: Arc<Lates>,
     pub(super) rules: Arc<R>,
     pub(super) pages: Arc<Paged<R::First, R::Second>>,
-    /// How far behind the watermark a later window still takes records.
-    pub(super) slack_ms: u64,
-    /// See [`Rules::table_ms`].
-    pub(super) table_ms: Option<u64>,
-    /// Only a record can move the watermark.
-    pub(super) stands_still: Arc<AtomicBool>,
 }
 
 /// Passes results on in chunks.
@@ -113,50 +90,6 @@ impl<K, U> Output<'_, '_, K, U> {
 }
 
 impl<K: Key, V: Send + 'static, R: Rules<V>> EventRdd<K, V, R> {
-    /// Advances the watermark over this batch. Also returns what it would have been before without pacing, if that is less.
-    fn advance(&self, noted: &mut Noted, partition: usize, task: &Task) -> Result<(Advanced, Option<u64>)> {
-        let (inputs, before_ms) = (&self.inputs, noted.watermark_ms);
-        let pace_ms = if inputs.in_silence == InSilence::KeepsPace { inputs.env.interval_ms } else { 0 };
-        inputs.with_guards(partition, task, |guards| {
-            let advanced = match &self.progress {
-                Some(state) => {
-                    inputs.update(state, partition, task, |progress| Ok(progress.advance(inputs, guards, pace_ms)))?
-                }
-                None if self.has_tasks => Advanced::default(),
-                None => inputs.advance(&mut noted.marks, guards),
-            };
-            let own_ms =
-                advanced.watermark_ms.map(|ms| ms.saturating_sub(self.slack_ms).min(self.table_ms.unwrap_or(u64::MAX)));
-            noted.watermark_ms = before_ms.max(own_ms);
-            let (unpaced_ms, report) = (guards.unpaced_ms, advanced.report);
-            let is_settled = noted.watermark_ms == before_ms && advanced.watermark_ms >= report.watermark_ms;
-            self.stands_still
-                .store(report.is_idle && pace_ms == 0 && is_settled && self.table_ms.is_none(), Ordering::Relaxed);
-            guards.note_pace(report.is_idle && pace_ms > 0, before_ms, report.watermark_ms, noted.watermark_ms);
-            Ok((advanced, unpaced_ms))
-        })
-    }
-
-    /// Returns how far the operators after this one may go. With one task, they also see the sources themselves.
-    fn report(&self, noted: &Noted, advanced: &Advanced) -> Report {
-        let holds = self.rules.holds() != Holds::Nothing;
-        let watermark_ms = if holds { noted.watermark_ms } else { noted.watermark_ms.max(advanced.watermark_ms) };
-        // What it holds has results even if no further record arrives.
-        let is_awaited =
-            !noted.waiting.is_empty() && if Release::of_batch() < Release::Third { self.has_tasks } else { holds };
-        let report = Report { watermark_ms, is_idle: advanced.report.is_idle && !is_awaited, ..advanced.report };
-        // No record that waits for a table is older than that.
-        match self.table_ms {
-            None => report,
-            Some(_) if !self.has_tasks => Report { watermark_ms: self.table_ms, is_idle: false, ..report },
-            Some(table_ms) => Report {
-                watermark_ms: watermark_ms.min(self.table_ms),
-                as_of_ms: report.as_of_ms.min(table_ms),
-                ..report
-            },
-        }
-    }
-
     /// Adds the records to the states of their keys. Returns the late ones.
     fn add(
         &self,
@@ -164,7 +97,7 @@ impl<K: Key, V: Send + 'static, R: Rules<V>> EventRdd<K, V, R> {
         buckets: Vec<Bucket<Keyed<K, (u64, V)>>>,
         (passed_ms, span): (u64, &Span),
         call: &mut CallOf<R, V>,
-        agenda: &mut Agenda<'_>,
+        agenda: &mut Agenda,
         output: &mut Output<'_, '_, K, R::Output>,
     ) -> Result<Vec<Late<(K, V)>>> {
         let (mut late, watch) = (Vec::new(), output.task.watch());
@@ -218,21 +151,9 @@ impl<K: Key, V: Send + 'static, R: Rules<V>> EventRdd<K, V, R> {
     }
 
     /// Takes the keys out of the buckets in which some are due, and enters them again.
-    fn take_due(
-        &self,
-        state: &mut PartitionGuard<OfKey<R::State>>,
-        ends: &mut Times,
-        agenda: &mut Agenda<'_>,
-    ) -> Result<()> {
-        let is_due = |(_, first_ms): &(&u64, &u64)| **first_ms <= agenda.watermark_ms;
-        let buckets: Vec<u64> = agenda.waiting.iter().filter(is_due).map(|(bucket, _)| *bucket).collect();
-        // A key can move to a later one of these buckets, which must then be awaited again.
-        buckets.iter().for_each(|bucket| _ = agenda.waiting.remove(bucket));
-        for bucket in buckets {
-            if Release::of_batch() < Release::Third {
-                agenda.waiting.remove(&bucket);
-            }
-            let encoded = ends.take(0, bucket)?;
+    fn take_due(&self, state: &mut PartitionGuard<OfKey<R::State>>, pass: &mut Pass) -> Result<()> {
+        for bucket in pass.agenda.take_buckets() {
+            let encoded = pass.take_keys(bucket)?;
             let last_ms = Agenda::last_ms(bucket);
             for_each_due(state, &encoded, |state, key, slot| {
                 // Another entry has served the key already.
@@ -246,7 +167,9 @@ impl<K: Key, V: Send + 'static, R: Rules<V>> EventRdd<K, V, R> {
                         of_key.as_mut()?.entered.take_until(last_ms);
                         self.next_entry_ms(of_key)
                     });
-                due_ms.into_iter().for_each(|due_ms| agenda.enter(due_ms, key));
+                if let Some(due_ms) = due_ms {
+                    pass.agenda.enter(due_ms, key);
+                }
                 Ok(())
             })?;
         }
@@ -259,7 +182,7 @@ impl<K: Key, V: Send + 'static, R: Rules<V>> EventRdd<K, V, R> {
         state: &mut PartitionGuard<OfKey<R::State>>,
         span: &Span,
         call: &mut CallOf<R, V>,
-        agenda: &mut Agenda<'_>,
+        agenda: &mut Agenda,
         output: &mut Output<'_, '_, K, R::Output>,
     ) -> Result<()> {
         while let Some((unit, keys)) = agenda.due.pop_first() {
@@ -289,14 +212,6 @@ impl<K: Key, V: Send + 'static, R: Rules<V>> EventRdd<K, V, R> {
         }
         Ok(())
     }
-
-    fn report_dropped(&self, late: &[Late<(K, V)>], late_by_pacing: u64) -> Result<()> {
-        let behind_ms = late.iter().map(|late| late.watermark_ms.saturating_sub(late.time_ms)).max();
-        behind_ms.filter(|_| !self.lates.are_split()).map_or(Ok(()), |behind_ms| {
-            let detail = self.inputs.describe_late(behind_ms, late_by_pacing);
-            Doubts::here().at(self.lates.operator.clone()).raise(Doubt::LATE_RECORDS, late.len() as u64, detail)
-        })
-    }
 }
 
 impl<K: Key, V: Send + 'static, R: Rules<V>> Compute<(u64, (K, R::Output))> for EventRdd<K, V, R> {
@@ -308,75 +223,44 @@ impl<K: Key, V: Send + 'static, R: Rules<V>> Compute<(u64, (K, R::Output))> for 
         let (once, buckets) = self.batch.begin(partition, task)?;
         let (env, label) = (&self.batch.env, &self.batch.label);
         let mut state = self.batch.keyed.plain()?.partition(partition);
-        let (mut ends, _) = Times::of(&self.ends, &self.inputs.salts, partition, env)?;
-        let mut rows = self.noted.partition(partition);
-        let (hash, key) = PartitionKeys::new(&self.inputs.salts, partition, env).key(&0_u8)?;
-        let row = rows.slot(hash, &key);
-        rows.load_misses()?;
-        let mut noted = rows.get(row).cloned().unwrap_or_default();
-
-        // Nothing is due at 0, so it can stand for a watermark that does not exist yet.
-        let mut before_ms = noted.watermark_ms.unwrap_or(0);
-        let (advanced, unpaced_ms) = self.advance(&mut noted, partition, task)?;
-        if controls::broken("break-late-by-new-watermark") {
-            before_ms = noted.watermark_ms.unwrap_or(0);
-        }
-        let mut agenda = Agenda {
-            watermark_ms: self.table_ms.or(noted.watermark_ms).unwrap_or(0),
-            waiting: &mut noted.waiting,
-            due: BTreeMap::new(),
-            later: Entries::default(),
-        };
+        let mut pass = self.event.begin(partition, task)?;
         let mut output = Output { chunk: Vec::new(), out, task, label };
         let mut call = Call {
-            before_ms,
-            after_ms: agenda.watermark_ms,
-            first: self.pages.0.get().and_then(|table| table.lock(partition, task.batch).ok()),
-            second: self.pages.1.get().and_then(|table| table.lock(partition, task.batch).ok()),
+            before_ms: pass.before_ms,
+            after_ms: pass.agenda.watermark_ms,
+            first: lock(&self.pages.0, partition, task),
+            second: lock(&self.pages.1, partition, task),
             locked: self.rules.lock(partition, task)?,
             out: Vec::new(),
             due: self.batch.due.begin(env, partition)?,
         };
         // Before any new entry, which can be in the same bucket but later than the watermark.
-        self.take_due(&mut state, &mut ends, &mut agenda)?;
-        let passed_ms = noted.watermark_ms.min(self.table_ms).unwrap_or(0);
-        let floors = self.floors.above(partition, before_ms)?;
-        let span = Span { before_ms, after_ms: agenda.watermark_ms, is_by_table: self.table_ms.is_some(), floors };
-        let late = self.add(&mut state, buckets, (passed_ms, &span), &mut call, &mut agenda, &mut output)?;
-        let is_by_pacing = |late: &&Late<_>| unpaced_ms.is_some_and(|ms| !self.rules.is_late(None, late.time_ms, ms));
-        let late_by_pacing = late.iter().filter(is_by_pacing).count() as u64;
-        self.report_dropped(&late, late_by_pacing)?;
-        let (watermark_ms, late_records) = (noted.watermark_ms, late.len() as u64);
-        task.event_time(EventTime {
-            operator: label.clone(),
-            watermark_ms,
-            held_back_by: if self.table_ms.is_some() && self.table_ms < advanced.watermark_ms {
-                Some("its table".into())
-            } else {
-                advanced.held_back_by.clone()
-            },
-            late: late_records,
-            late_by_pacing,
-        });
+        self.take_due(&mut state, &mut pass)?;
+        let (passed_ms, span) = self.event.span(&pass)?;
+        let late = self.add(&mut state, buckets, (passed_ms, &span), &mut call, &mut pass.agenda, &mut output)?;
+        let (mut behind_ms, mut by_pacing) = (0, 0);
+        for late in &late {
+            behind_ms = late.watermark_ms.saturating_sub(late.time_ms).max(behind_ms);
+            by_pacing += u64::from(matches!(pass.unpaced_ms, Some(ms) if !self.rules.is_late(None, late.time_ms, ms)));
+        }
+        self.event.report_late(&pass, task, late.len() as u64, by_pacing, behind_ms)?;
         if let Some(keep) = &self.late {
             keep(partition, late);
         }
         if self.batch.env.executor.reports.trial() != Some(Trial::WithoutWatermark) {
-            self.complete(&mut state, &span, &mut call, &mut agenda, &mut output)?;
+            self.complete(&mut state, &span, &mut call, &mut pass.agenda, &mut output)?;
         }
-        ends.enter(0, agenda.later)?;
+        pass.enter_later()?;
         output.pass_on()?;
-        self.own.report(partition, self.report(&noted, &advanced));
-        if controls::broken("break-watermark-not-kept") {
-            (noted.watermark_ms, noted.marks) = (None, Vec::new());
-        }
-        rows.put(row, Some(noted));
-        call.first.into_iter().for_each(|pages| task.stage(pages));
-        call.second.into_iter().for_each(|pages| task.stage(pages));
-        call.locked.into_iter().for_each(|locked| locked.stage(task));
-        task.stage(Staged { state, ends, noted: rows, once });
+        self.event.finish(&mut pass);
+        call.stage(task);
+        task.stage(Staged { state, pass, once });
         Ok(())
     }
+}
+
+fn lock<T: Item>(table: &OnceLock<Arc<PageTable<T>>>, partition: usize, task: &Task) -> Overflow<T> {
+    table.get()?.lock(partition, task.batch).ok()
 }
 
 #[inline]
@@ -390,16 +274,14 @@ fn note_size<S: Value>(state: &mut PartitionGuard<S>, slot: Slot, entries: Optio
 /// Staged changes of a partition, which are kept if the task succeeds.
 struct Staged<S: Value> {
     state: PartitionGuard<S>,
-    ends: Times,
-    noted: PartitionGuard<Noted>,
+    pass: Pass,
     once: ComputeOnce,
 }
 
 impl<S: Value> Effect for Staged<S> {
     fn keep(mut self: Box<Self>) -> Result<()> {
         self.once.kept();
-        self.ends.into_rows().commit_task()?;
-        self.noted.commit_task()?;
+        self.pass.commit()?;
         Ok(self.state.commit_task()?)
     }
 

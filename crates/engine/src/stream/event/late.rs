@@ -6,7 +6,7 @@ use serde::{Deserialize, Serialize};
 
 use super::EventStream;
 use crate::exec::{Stage, Task};
-use crate::rdd::{Compute, Feed, Out, Rdd};
+use crate::rdd::{AnyRdd, Compute, Feed, Out, Rdd, filled};
 use crate::stream::{AnyOperator, BatchRun, DStream};
 use millpond_connector::error::Result;
 
@@ -36,7 +36,7 @@ pub(super) struct LateRecords<T>(Vec<Mutex<Vec<Late<T>>>>);
 
 impl<T: Send + 'static> LateRecords<T> {
     fn new(partitions: usize) -> Arc<Self> {
-        Arc::new(LateRecords((0..partitions).map(|_| Mutex::default()).collect()))
+        Arc::new(LateRecords(filled(partitions, Mutex::default)))
     }
 
     /// A retry replaces what the earlier attempt has left.
@@ -129,7 +129,7 @@ impl<'g, T: Send + 'static> EventStream<'g, T> {
             Ok(Rdd::kept(run.env.clone(), of_results(run)?))
         });
         let late = DStream::new(graph, format!("{label}.late").into(), upstream, move |run| {
-            let stages = Rdd::kept(run.env.clone(), read(run)?).op.dependencies();
+            let stages = AnyRdd::kept(run.env.clone(), read(run)?).op.dependencies();
             let late = run.once(memo, || Ok(LateRecords::<R>::new(run.env.partitions)))?;
             Ok(Rdd::new(run.env.clone(), LateRdd { stages, late }))
         });

@@ -6,7 +6,7 @@
 //! - `watermarks`: the settings; `reading`: what a batch says about an input
 //! - `mark`: how far a source has come, with `neighbours`, which finds wrong clocks, and `safeguards`, their state
 //! - `inputs`: the watermark of all inputs of an operator
-//! - `keyed`: what the following operators have in common, with `rules`, what each defines, `wiring` and `agenda`
+//! - `keyed`: what the following operators have in common, with `rules`, what each defines, `wiring`, `pass` and `agenda`
 //! - `window`: tumbling and sliding windows, with `panes`, their state, `session` and `calendar`
 //! - `revised`, `groups`, `distinct`: windows with several results, with all values or with the different ones, on `open_windows`
 //! - `join`: records of two streams whose times are close to each other
@@ -35,6 +35,7 @@ mod open_windows;
 mod order;
 mod outside;
 mod panes;
+mod pass;
 pub(super) mod progress;
 mod reading;
 mod revised;

@@ -129,6 +129,19 @@ impl<A: Item, B: Item, U> Call<A, B, U> {
         self.second.iter_mut().for_each(|pages| pages.select(key));
     }
 
+    /// Keeps the changes of the pages and of further state if the task succeeds.
+    pub(super) fn stage(&mut self, task: &Task) {
+        if let Some(pages) = self.first.take() {
+            task.stage(pages);
+        }
+        if let Some(pages) = self.second.take() {
+            task.stage(pages);
+        }
+        if let Some(locked) = self.locked.take() {
+            locked.stage(task);
+        }
+    }
+
     /// Returns the number of items in the key's pages, if the call has changed it.
     #[inline]
     pub(super) fn paged(&mut self) -> Option<u64> {

@@ -1,23 +1,26 @@
 //! Adds a keyed operator over event time to a graph, with its state and the origins of its watermark.
 
-use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::{Arc, OnceLock};
 
 use millpond_connector::codec;
 use millpond_connector::doubt::{Doubt, Doubts};
 use millpond_connector::error::{Error, Result};
 use millpond_state::Operator;
 
-use super::EventStream;
 use super::floors::Floors;
-use super::inputs::{InputKind, Inputs, Origin};
+use super::inputs::{InputKind, Inputs, InputsOf, Origin};
 use super::keyed::{EventRdd, KeepLate, Noted, OfKey, Paged};
 use super::late::{Late, Lates};
+use super::pass::EventBatch;
 use super::progress::Progress;
 use super::rules::{Holds, Rules};
+use super::watermarks::Silences;
+use super::{EventStream, Trail};
 use crate::rdd::{Key, Rdd};
-use crate::stream::state::{KeyedState, PageTable, Row, Stateful, Trees, forgets, whole_rows};
-use crate::stream::{Graph, Node};
+use crate::stream::scope::Scope;
+use crate::stream::state::{Item, KeyedState, PageTable, Row, Stateful, Trees, Types, forgets, whole_rows};
+use crate::stream::{BatchRun, DStream, Graph, Node};
 
 /// Merges records before the exchange, given the operator's name, the codec of its keys and the watermark before the batch.
 pub(super) type Combine<T> =
@@ -68,35 +71,54 @@ impl<'g, K: Key, V: Send + 'static> EventStream<'g, (K, V)> {
         combine: Option<Combine<(K, (u64, V))>>,
         as_late: fn(V) -> Option<L>,
     ) -> EventStream<'g, (K, R::Output)> {
-        let EventStream { records, mut origins, in_silence, mut trail, is_punctual, .. } = self;
-        let graph = records.graph.clone();
+        let (keyed, wiring, downstream) = self.wire(Lates::of::<(K, L)>(name), rules.holds(), combine);
+        let (settings, rules) = (rules.settings(), Arc::new(rules));
+        let pages = Arc::<Paged<R::First, R::Second>>::default();
+        let of_batches = pages.clone();
+        let results = keyed.keyed_operator(name, R::KIND, KeyedState::add_rows, move |batch, run| {
+            let late = keep_late(&wiring.lates, run, as_late)?;
+            let event = wiring.batch(run, rules.table_ms(run)?)?;
+            Ok(EventRdd { batch, event, late, rules: rules.clone(), pages: of_batches.clone() })
+        });
+        let graph = &results.graph;
+        if let Some(operator) = &results.operator
+            && let Some(types) = operator.stored_types()
+        {
+            types.set_parts(R::parts());
+            let (mut used, mut trees) = (R::pages().into_iter(), Vec::<Arc<dyn Trees>>::new());
+            if let Some(parts) = used.next() {
+                trees.push(add_pages(graph, name, types.followed_at(parts), &pages.0));
+            }
+            if let Some(parts) = used.next() {
+                let second = add_pages(graph, &format!("{name}/second"), types.followed_at(parts), &pages.1);
+                R::obey(graph, operator.clone(), second.clone());
+                trees.push(second);
+            }
+            if R::FORGETS_ROWS {
+                forgets::<K>(
+                    graph,
+                    name,
+                    whole_rows(KeyedState::<K, OfKey<R::State>>::of(&**operator).any.clone(), trees),
+                );
+            }
+        }
+        graph.add_parameter(&results.label, R::KIND, &settings);
+        downstream.stream(results, held_ms)
+    }
 
-        let (ends, noted) = add_tables(&graph, name);
-        let names = origins.iter().filter(|origin| origin.is_source()).map(|origin| origin.source.name.clone());
-        let floors = Floors::new(name, &noted, names.collect());
-        graph.add_operator(floors.clone());
-        let (lates, rules) = (Lates::of::<(K, L)>(name), Arc::new(rules));
-        let (of_records, settings) = (lates.clone(), rules.settings());
-        let inputs = Inputs::register(&graph, name, origins.clone(), in_silence.clone());
-        if !is_punctual {
-            graph.with_parts(|parts| {
-                parts.outlets.drops(name.into(), Doubt::LATE_RECORDS, "it drops records that come too late")
-            });
-        }
-        let (scope, has_tasks) = (records.scope.clone(), graph.tasks().is_some());
-        let progress = has_tasks.then(|| Progress::register(&graph, name));
-        let sources = origins.iter().filter(|origin| origin.is_source()).count();
-        let own =
-            Origin::reported(&graph, name, if has_tasks { InputKind::Operator } else { InputKind::Limit { sources } });
-        if !has_tasks {
-            origins.push(own.clone());
-        } else if !graph.is_elsewhere(&scope) {
-            // Tasks advance at different moments, so later operators follow this one, and not its inputs.
-            origins = vec![own.clone()];
-        }
-        let keyed = records.map(|(time_ms, (key, value))| (key, (time_ms, value))).in_scope(scope.clone());
+    /// Adds the parts of an operator that are the same for all rules. Returns its input first.
+    fn wire(
+        self,
+        lates: Arc<Lates>,
+        holds: Holds,
+        combine: Option<Combine<(K, (u64, V))>>,
+    ) -> (ByKey<'g, K, V>, Wiring, Downstream) {
+        let EventStream { records, origins, in_silence, trail, is_punctual, .. } = self;
+        let mut downstream = Downstream { origins, in_silence, trail, scope: records.scope.clone(), lates };
+        let wiring = Wiring::add(&records.graph, &mut downstream, holds, is_punctual);
+        let keyed = records.map(|(time_ms, (key, value))| (key, (time_ms, value))).in_scope(downstream.scope.clone());
         if let Some(combine) = combine {
-            let (node, noted, label) = (keyed.node(), noted.clone(), Arc::from(name));
+            let (node, noted, label) = (keyed.node(), wiring.noted.clone(), wiring.lates.operator.clone());
             // Equal keys under this codec are equal under that of the state.
             let keys = codec::KeyCodec::of::<K>().with_exact_decimals();
             keyed.node.replace(Node::new(move |run| {
@@ -108,85 +130,130 @@ impl<'g, K: Key, V: Send + 'static> EventStream<'g, (K, V)> {
                 })
             }));
         }
+        (keyed, wiring, downstream)
+    }
+}
+
+type ByKey<'g, K, V> = DStream<'g, (K, (u64, V))>;
+
+/// What the stream of an operator's results has besides its records.
+struct Downstream {
+    origins: Vec<Origin>,
+    in_silence: Silences,
+    trail: Trail,
+    scope: Scope,
+    lates: Arc<Lates>,
+}
+
+impl Downstream {
+    fn stream<T: Send + 'static>(self, results: DStream<'_, (u64, T)>, held_ms: u64) -> EventStream<'_, T> {
+        let Downstream { origins, in_silence, trail, scope, lates } = self;
+        let (records, origins) = (results.in_scope(scope), held_back(origins, held_ms));
+        EventStream { records, origins, in_silence, trail, is_punctual: true, lates: Some(lates) }
+    }
+}
+
+/// Creates the [`EventBatch`] of each batch.
+struct Wiring {
+    holds: Holds,
+    inputs: InputsOf,
+    /// Set if the application has several tasks.
+    progress: Option<Arc<Stateful<Progress>>>,
+    own: Origin,
+    ends: Arc<Stateful<Row>>,
+    noted: Arc<Stateful<Noted>>,
+    floors: Arc<Floors>,
+    lates: Arc<Lates>,
+    slack_ms: Arc<AtomicU64>,
+    stands_still: Arc<AtomicBool>,
+}
+
+impl Wiring {
+    /// Adds the operator's tables to the graph, and the operator to the origins and the trail of `downstream`.
+    fn add(graph: &Graph<'_>, downstream: &mut Downstream, holds: Holds, is_punctual: bool) -> Self {
+        let Downstream { origins, in_silence, trail, scope, lates } = downstream;
+        let name = &*lates.operator;
+        let (ends, noted) = add_tables(graph, name);
+        let names = origins.iter().filter(|origin| origin.is_source()).map(|origin| origin.source.name.clone());
+        let floors = Floors::new(name, &noted, names.collect());
+        graph.add_operator(floors.clone());
+        let inputs = Inputs::register(graph, name, origins.clone(), in_silence.clone());
+        if !is_punctual {
+            graph.with_parts(|parts| {
+                parts.outlets.drops(name.into(), Doubt::LATE_RECORDS, "it drops records that come too late")
+            });
+        }
+        let has_tasks = graph.tasks().is_some();
+        let progress = has_tasks.then(|| Progress::register(graph, name));
+        let sources = origins.iter().filter(|origin| origin.is_source()).count();
+        let own =
+            Origin::reported(graph, name, if has_tasks { InputKind::Operator } else { InputKind::Limit { sources } });
+        if !has_tasks {
+            origins.push(own.clone());
+        } else if !graph.is_elsewhere(scope) {
+            // Tasks advance at different moments, so later operators follow this one, and not its inputs.
+            *origins = vec![own.clone()];
+        }
         let slack_ms = Arc::<AtomicU64>::default();
         trail.name = name.into();
-        if rules.holds() == Holds::Windows {
+        if holds == Holds::Windows {
             graph.accumulates(name);
             trail.slacks.clear();
         } else {
             trail.slacks.push((name.into(), slack_ms.clone()));
         }
-        let pages = Arc::<Paged<R::First, R::Second>>::default();
-        let of_batches = pages.clone();
-        let stands_still = schedule(&graph, name);
-        let results = keyed.keyed_operator(name, R::KIND, None, move |batch, run| {
-            let late = of_records.of_batch::<(K, L)>(run)?.map(|records| -> KeepLate<(K, V)> {
-                Box::new(move |partition, late| {
-                    let mut shown = Vec::new();
-                    for Late { record: (key, value), time_ms, watermark_ms } in late {
-                        if let Some(value) = as_late(value) {
-                            shown.push(Late { record: (key, value), time_ms, watermark_ms });
-                        }
-                    }
-                    records.set(partition, shown)
-                })
-            });
-            let slack_ms =
-                Some(slack_ms.load(Ordering::Relaxed)).filter(|ms| *ms > 0 && keeps_lateness(&of_records.operator));
-            Ok(EventRdd {
-                slack_ms: slack_ms.unwrap_or(0),
-                table_ms: rules.table_ms(run)?,
-                batch,
-                inputs: inputs(run)?,
-                has_tasks,
-                progress: progress.as_ref().filter(|_| !run.is_missed).map(|state| state.operator()).transpose()?,
-                own: (own.source.reading)(run)?,
-                ends: ends.operator()?,
-                noted: noted.operator()?,
-                floors: floors.clone(),
-                late,
-                lates: of_records.clone(),
-                rules: rules.clone(),
-                pages: of_batches.clone(),
-                stands_still: stands_still.clone(),
-            })
-        });
-        if let Some(operator) = &results.operator
-            && let Some(types) = operator.stored_types()
-        {
-            types.set_parts(R::parts());
-            let mut used = R::pages().into_iter().map(|parts| Some(types.followed_at(parts)));
-            let mut trees = Vec::<Arc<dyn Trees>>::new();
-            if let Some(types) = used.next() {
-                let first = pages.0.get_or_init(|| PageTable::overflow(name, types));
-                graph.add_operator(first.clone());
-                trees.push(first.clone());
-            }
-            if let Some(types) = used.next() {
-                let second = pages.1.get_or_init(|| PageTable::overflow(&format!("{name}/second"), types));
-                graph.add_operator(second.clone());
-                R::obey(&graph, operator.clone(), second.clone());
-                trees.push(second.clone());
-            }
-            if R::FORGETS_ROWS {
-                forgets::<K>(
-                    &graph,
-                    name,
-                    whole_rows(KeyedState::<K, OfKey<R::State>>::of(&**operator).any.clone(), trees),
-                );
-            }
-        }
-        graph.add_parameter(&results.label, R::KIND, &settings);
-        let origins = held_back(origins, held_ms);
-        EventStream {
-            records: results.in_scope(scope),
-            origins,
-            in_silence,
-            trail,
-            is_punctual: true,
-            lates: Some(lates),
-        }
+        let stands_still = schedule(graph, name);
+        Wiring { holds, inputs, progress, own, ends, noted, floors, lates: lates.clone(), slack_ms, stands_still }
     }
+
+    fn batch(&self, run: &BatchRun, table_ms: Option<u64>) -> Result<EventBatch> {
+        let slack_ms =
+            Some(self.slack_ms.load(Ordering::Relaxed)).filter(|ms| *ms > 0 && keeps_lateness(&self.lates.operator));
+        Ok(EventBatch {
+            holds: self.holds,
+            slack_ms: slack_ms.unwrap_or(0),
+            table_ms,
+            inputs: (self.inputs)(run)?,
+            has_tasks: self.progress.is_some(),
+            progress: self.progress.as_ref().filter(|_| !run.is_missed).map(|state| state.operator()).transpose()?,
+            own: (self.own.source.reading)(run)?,
+            ends: self.ends.operator()?,
+            noted: self.noted.operator()?,
+            floors: self.floors.clone(),
+            lates: self.lates.clone(),
+            stands_still: self.stands_still.clone(),
+        })
+    }
+}
+
+/// Returns where the late records of a batch go, if the program reads them.
+fn keep_late<K: Key, V: 'static, L: Send + 'static>(
+    lates: &Lates,
+    run: &BatchRun,
+    as_late: fn(V) -> Option<L>,
+) -> Result<Option<KeepLate<(K, V)>>> {
+    let Some(records) = lates.of_batch::<(K, L)>(run)? else { return Ok(None) };
+    Ok(Some(Box::new(move |partition, late| {
+        let mut shown = Vec::new();
+        for Late { record: (key, value), time_ms, watermark_ms } in late {
+            if let Some(value) = as_late(value) {
+                shown.push(Late { record: (key, value), time_ms, watermark_ms });
+            }
+        }
+        records.set(partition, shown)
+    })))
+}
+
+/// Adds the table of a timeline, and keeps it in `cell`.
+fn add_pages<T: Item>(
+    graph: &Graph<'_>,
+    owner: &str,
+    types: Types,
+    cell: &OnceLock<Arc<PageTable<T>>>,
+) -> Arc<PageTable<T>> {
+    let pages = cell.get_or_init(|| PageTable::overflow(owner, Some(types)));
+    graph.add_operator(pages.clone());
+    pages.clone()
 }
 
 /// Adds the tables of an operator that have its due keys and its watermark.

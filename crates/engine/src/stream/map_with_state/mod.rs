@@ -19,7 +19,7 @@ use millpond_state::{PartitionGuard, Slot};
 
 use super::DStream;
 use super::outside::Due;
-use super::state::{Held, KeyedBatch, StagedState, Timeouts};
+use super::state::{Held, KeyedBatch, KeyedState, StagedState};
 use crate::exec::{Task, Watch};
 use crate::rdd::{Compute, Feed, Key, Out, Value};
 use millpond_connector::error::{Error, ErrorKind, Result};
@@ -66,7 +66,7 @@ impl<'g, K: Key, V: Send + 'static> DStream<'g, (K, V)> {
         f: impl Fn(BatchTime, &K, Option<V>, &mut State<'_, S>) -> Option<U> + Send + Sync + 'static,
     ) -> DStream<'g, U> {
         let (f, slide_ms) = (Arc::new(f), self.slide_ms);
-        self.keyed_operator(name, KIND, Some(Timeouts::of::<S>()), move |batch, _| {
+        self.keyed_operator(name, KIND, KeyedState::add_timed, move |batch, _| {
             Ok(MapWithStateRdd {
                 batch,
                 slide_ms,
@@ -234,7 +234,7 @@ where
         if self.timers_ms.is_none() {
             output.due = self.batch.due.begin(&self.batch.env, partition)?;
         }
-        match (&self.batch.held, &self.batch.opened.timers) {
+        match (&self.batch.opened.held::<S>(), &self.batch.opened.timers) {
             (Held::Plain(operator), Some(timers)) => {
                 let state = operator.partition(partition);
                 let (state, times, timers) = self.map_with_timers(state, timers, partition, buckets, &mut output)?;
@@ -254,11 +254,8 @@ where
     }
 
     fn is_idle(&self, partition: usize) -> bool {
-        let KeyedBatch { opened, env, .. } = &self.batch;
-        let timeout_ms = match self.batch.held {
-            Held::Timed(_, timeout_ms) => Some(timeout_ms),
-            Held::Plain(_) => opened.timers.as_ref().map(|_| FOREVER_MS),
-        };
+        let (opened, env) = (&self.batch.opened, &self.batch.env);
+        let timeout_ms = opened.timeout_ms.or(opened.timers.as_ref().map(|_| FOREVER_MS));
         self.batch.is_idle() && self.timers_ms.is_none() && opened.has_nothing_due(partition, timeout_ms, env)
     }
 }

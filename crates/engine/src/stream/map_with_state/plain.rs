@@ -5,7 +5,7 @@ use millpond_state::PartitionGuard;
 
 use super::{MapWithStateRdd, Output, State, store, without_timers};
 use crate::rdd::{Bucket, Key, Keyed, Value};
-use crate::stream::state::{Gathered, Times, look_up};
+use crate::stream::state::{Times, look_up};
 use millpond_connector::error::Result;
 use millpond_connector::time::BatchTime;
 
@@ -26,7 +26,7 @@ where
     ) -> Result<(PartitionGuard<S>, Option<Times>)> {
         let times = self.batch.keyed.begin(&self.batch.opened, &mut state, partition, &self.batch.env)?;
         let slots = look_up(&mut state, &buckets)?;
-        for (Keyed { key, value, .. }, slot) in buckets.into_iter().flatten().zip(slots) {
+        for (Keyed { key, value, .. }, slot) in Bucket::all_pieces(buckets).into_iter().flatten().zip(slots) {
             let mut of_key = State::at(&mut state, slot);
             let made = for_key(&key, || (self.f)(self.batch.env.batch, &key, Some(value), &mut of_key));
             let State { change, timer_changes, .. } = of_key;
@@ -37,10 +37,7 @@ where
             output.add(made)?;
         }
         if let Some(snapshots) = &self.batch.snapshots {
-            snapshots.set(
-                partition,
-                Gathered::new(&self.batch.label, self.batch.env.partitions).all(&mut state, |state| state)?,
-            );
+            snapshots.set(partition, self.batch.gathered().all(&mut state, |state| state)?);
         }
         Ok((state, times))
     }

@@ -73,8 +73,7 @@ where
         }
         self.call(&mut state, &clock, buckets, &mut new, output)?;
         let mut entries = Entries::default();
-        let mut gathered =
-            self.batch.snapshots.as_ref().map(|_| Gathered::new(&self.batch.label, self.batch.env.partitions));
+        let mut gathered = self.batch.snapshots.as_ref().map(|_| self.batch.gathered());
         if visit_all {
             self.enter_all(&mut state, &clock, &mut entries, gathered.as_mut(), output)?;
         } else {
@@ -114,7 +113,7 @@ where
         let now_ms = clock.now_ms;
         let bucket_now = clock.bucket(now_ms);
         let mut removed = false;
-        for (Keyed { key, value, .. }, slot) in buckets.into_iter().flatten().zip(slots) {
+        for (Keyed { key, value, .. }, slot) in Bucket::all_pieces(buckets).into_iter().flatten().zip(slots) {
             let entered = state.get(slot).map(|timed| (timed.updated_ms, timed.bucket));
             let mut of_key = match state.is_changed(slot) {
                 true => State::owning(state.take(slot).map(|timed| timed.state)),

@@ -17,7 +17,7 @@ use smallvec::SmallVec;
 use super::{Change, KIND, MapWithStateRdd, Output, State, TimerChange, check_timers, store};
 use crate::rdd::{Bucket, Key, Keyed, Value};
 use crate::stream::state::{
-    DUE_KEYS, Entered, Entries, Overflow, Resumed, RunHeader, Timeline, Timeouts, TimerRow, Times, for_each_due,
+    DUE_KEYS, Entered, Entries, KeyedState, Overflow, Resumed, RunHeader, Timeline, TimerRow, Times, for_each_due,
     look_up, look_up_encoded,
 };
 use crate::stream::{BatchRun, DStream};
@@ -37,7 +37,7 @@ impl<'g, K: Key, V: Send + 'static> DStream<'g, (K, V)> {
         f: impl Fn(BatchTime, &K, Option<V>, &mut State<'_, S>) -> Option<U> + Send + Sync + 'static,
     ) -> DStream<'g, U> {
         let f = Arc::new(f);
-        let stream = self.keyed_operator(name, KIND, Some(Timeouts::of::<S>()), move |batch, run| {
+        let stream = self.keyed_operator(name, KIND, KeyedState::add_timed, move |batch, run| {
             Ok(MapWithStateRdd {
                 ahead: None,
                 batch,
@@ -239,7 +239,7 @@ where
         self.call_with_timers(&mut state, &mut timers, buckets, output)?;
         self.fire(&mut state, &mut timers, false, output)?;
         if let Some(snapshots) = &self.batch.snapshots {
-            let gathered = crate::stream::state::Gathered::new(&self.batch.label, self.batch.env.partitions);
+            let gathered = self.batch.gathered();
             snapshots.set(partition, gathered.all(&mut state, |state| state)?);
         }
         timers.pages.take().into_iter().for_each(|pages| output.task.stage(pages));
@@ -310,7 +310,7 @@ where
         let slots = look_up(state, &buckets)?;
         // Few calls change timers. Their rows are read together.
         let mut changed = Vec::new();
-        for (Keyed { key, value, .. }, slot) in buckets.into_iter().flatten().zip(slots) {
+        for (Keyed { key, value, .. }, slot) in Bucket::all_pieces(buckets).into_iter().flatten().zip(slots) {
             let had_state = state.get(slot).is_some();
             let mut of_key = State::at(state, slot);
             let made = for_key(&key, || (self.f)(self.batch.env.batch, &key, Some(value), &mut of_key));

@@ -6,11 +6,15 @@ use std::sync::{Arc, OnceLock};
 use millpond_state::KeyBytes;
 use millpond_state::Measure;
 
-use super::{AnyOperator, ComputeOnce, Held, KeyedState, Opened, Readable, Snapshots};
+use super::initial::Initial;
+use super::keyed::AnyKeyed;
+use super::{AnyOperator, ComputeOnce, Gathered, KeyedState, Opened, Readable, Snapshots, Timeouts};
 use crate::exec::Task;
-use crate::rdd::{Bucket, Compute, Key, Keyed, KeyedExchange, Rdd, RddEnv, Value, shuffle};
+use crate::rdd::{
+    AnyRdd, BoxChunk, Bucket, Compute, Key, Keyed, KeyedExchange, Rdd, RddEnv, Untyped, Value, box_chunk, shuffle,
+};
 use crate::stream::outside::DueCalls;
-use crate::stream::{BatchRun, DStream};
+use crate::stream::{BatchRun, DStream, Graph};
 use millpond_connector::error::Result;
 
 /// Maximum number of records of a batch whose states are read ahead. In a larger one, each partition keeps the disk busy.
@@ -25,11 +29,23 @@ type Records<K, V> = Vec<Bucket<Keyed<K, V>>>;
 /// Data shared by the tasks of one batch.
 pub(crate) struct KeyedBatch<K, V, S: Value> {
     pub(crate) exchange: KeyedExchange<K, V>,
-    pub(crate) opened: Opened,
-    pub(crate) held: Held<S>,
     pub(crate) keyed: Arc<KeyedState<K, S>>,
+    any: AnyBatch,
+}
+
+impl<K, V, S: Value> std::ops::Deref for KeyedBatch<K, V, S> {
+    type Target = AnyBatch;
+
+    fn deref(&self) -> &AnyBatch {
+        &self.any
+    }
+}
+
+/// The part of a [`KeyedBatch`] that does not depend on its types.
+pub(crate) struct AnyBatch {
+    pub(crate) opened: Opened,
     /// Receives copies of all states, if `state_snapshots` is used.
-    pub(crate) snapshots: Option<Arc<Snapshots<K, S>>>,
+    pub(crate) snapshots: Option<Arc<Snapshots>>,
     pub(crate) env: Arc<RddEnv>,
     pub(crate) label: Arc<str>,
     pub(in crate::stream) due: DueCalls,
@@ -37,12 +53,20 @@ pub(crate) struct KeyedBatch<K, V, S: Value> {
     read_ahead: OnceLock<()>,
 }
 
+impl AnyBatch {
+    /// Claims a partition. The first task also reads the states of `keys` ahead.
+    fn claim(&self, partition: usize, keys: &dyn Fn() -> Vec<KeyBytes>) -> Result<ComputeOnce> {
+        let once = ComputeOnce::begin(&self.computed[partition], &self.label)?;
+        // The other tasks wait here, so all records are still in the exchange.
+        self.read_ahead.get_or_init(|| self.opened.states.read_ahead(Box::new(keys)));
+        Ok(once)
+    }
+}
+
 impl<K: Key, V: Send + 'static, S: Value> KeyedBatch<K, V, S> {
     /// Starts a partition's task: takes its records and ensures that no other task computes the same state.
     pub(crate) fn begin(&self, partition: usize, task: &Task) -> Result<(ComputeOnce, Records<K, V>)> {
-        let once = ComputeOnce::begin(&self.computed[partition], &self.label)?;
-        // The other tasks wait here, so all records are still in the exchange.
-        self.read_ahead.get_or_init(|| self.opened.states.read_ahead(Box::new(|| self.few_keys())));
+        let once = self.claim(partition, &|| self.few_keys())?;
         let buckets = self.exchange.take(partition, task)?;
         task.enter(&self.label);
         if let Some((key, records)) = self.busiest(&buckets) {
@@ -54,6 +78,11 @@ impl<K: Key, V: Send + 'static, S: Value> KeyedBatch<K, V, S> {
     /// Returns whether the batch was missed, and has no records for the operator and no reader of all states.
     pub(crate) fn is_idle(&self) -> bool {
         self.env.executor.is_catching_up() && self.snapshots.is_none() && self.exchange.is_empty()
+    }
+
+    /// Returns an empty collection for the snapshots of a partition.
+    pub(crate) fn gathered(&self) -> Gathered<K, S> {
+        Gathered::new(&self.label, self.env.partitions)
     }
 
     /// Estimates which key has the most records, and how many, if it has about an eighth of them or more.
@@ -82,44 +111,88 @@ impl<K: Key, V: Send + 'static, S: Value> KeyedBatch<K, V, S> {
     }
 }
 
+/// Adds the state of an operator to a graph, given its name and its kind.
+type AddState<K, S> = fn(&Graph<'_>, &Arc<str>, &'static str) -> Arc<KeyedState<K, S>>;
+
+impl<K: Key, S: Value> KeyedState<K, S> {
+    /// Adds states of the program, which can have initial values and obey orders to drop them.
+    pub(crate) fn add_plain(graph: &Graph<'_>, name: &Arc<str>, kind: &'static str) -> Arc<Self> {
+        Self::new(name.clone(), kind, graph.key_type::<K>(name), None).add_to(graph, name).obeying_orders(graph, name)
+    }
+
+    /// Like [`add_plain`](Self::add_plain), for states that can have a timeout or timers.
+    pub(crate) fn add_timed(graph: &Graph<'_>, name: &Arc<str>, kind: &'static str) -> Arc<Self> {
+        let keyed = Self::new(name.clone(), kind, graph.key_type::<K>(name), Some(Timeouts::of::<S>()));
+        keyed.add_to(graph, name).obeying_orders(graph, name)
+    }
+
+    /// Adds rows of the engine's own. Their operator has further tables, so it must obey orders itself.
+    pub(crate) fn add_rows(graph: &Graph<'_>, name: &Arc<str>, kind: &'static str) -> Arc<Self> {
+        Self::with_initial(name.clone(), kind, graph.key_type::<K>(name), None, Initial::refused()).add_to(graph, name)
+    }
+
+    fn add_to(self: Arc<Self>, graph: &Graph<'_>, name: &Arc<str>) -> Arc<Self> {
+        graph.add_operator(self.clone());
+        graph.add_readable(Readable::new::<K, S>(name, self.clone(), &self.access));
+        self
+    }
+
+    fn obeying_orders(self: Arc<Self>, graph: &Graph<'_>, name: &str) -> Arc<Self> {
+        super::forget::obey_orders::<K, S>(graph, name, self.any.clone());
+        self
+    }
+}
+
 impl<'g, K: Key, V: Send + 'static> DStream<'g, (K, V)> {
     /// Creates the stream of a named keyed operator. `compute` creates the computation of each batch.
     pub(crate) fn keyed_operator<S: Value, U: Send + 'static, C: Compute<U> + 'static>(
-        mut self,
+        self,
         name: &str,
         kind: &'static str,
-        timeouts: Option<super::Timeouts>,
+        add_state: AddState<K, S>,
         compute: impl Fn(KeyedBatch<K, V, S>, &Arc<BatchRun>) -> Result<C> + Send + Sync + 'static,
     ) -> DStream<'g, U> {
-        self.combines_whole_keys(name);
-        let name = self.graph.name(name, kind, "", &self.upstream);
-        let keyed = KeyedState::<K, S>::new(name.clone(), kind, self.graph.key_type::<K>(&name), timeouts);
-        self.graph.add_operator(keyed.clone());
-        self.graph.add_readable(Readable::new::<K, S>(&name, keyed.clone(), &keyed.access));
-        // Other operators have rows beside the state of a key.
-        if kind == "map_with_state" || kind.starts_with("update_") {
-            super::forget::obey_orders::<K, S>(&self.graph, &name, keyed.any.clone());
-        }
-        let due = DueCalls::new::<K>(&self.graph, &name);
-        let (node, graph) = (self.node(), self.graph.clone());
-        let operator: Arc<dyn AnyOperator> = keyed.clone();
-        let upstream = self.as_upstream().operator(name.clone());
-        let mut stream = DStream::new(graph, name.clone(), upstream, move |run| {
-            keyed.rdd(run, |snapshots| {
-                let env = run.env.clone();
-                let batch = KeyedBatch {
-                    exchange: shuffle(node.rdd(run)?, &name, Some(keyed.types.keys.codec())),
+        let mut input = self.cast::<Untyped>();
+        input.combines_whole_keys(name);
+        let name = input.graph.name(name, kind, "", &input.upstream);
+        let keyed = add_state(&input.graph, &name, kind);
+        let (operator, any, due) = (keyed.clone(), keyed.any.clone(), DueCalls::new::<K>(&input.graph, &name));
+        let make: MakeRdd = Box::new(move |records, any, run| {
+            let exchange = shuffle(records.cast(), &any.label, Some(keyed.types.keys.codec()));
+            let op = compute(KeyedBatch { exchange, keyed: keyed.clone(), any }, run)?;
+            Ok(Rdd::new(run.env.clone(), op).cast())
+        });
+        input.any_keyed_operator(name, operator, any, due, box_chunk::<U>, make).cast()
+    }
+}
+
+/// Creates the `Rdd` of an operator from that of its input.
+type MakeRdd = Box<dyn Fn(AnyRdd, AnyBatch, &Arc<BatchRun>) -> Result<AnyRdd> + Send + Sync>;
+
+impl DStream<'_, Untyped> {
+    fn any_keyed_operator(
+        self,
+        name: Arc<str>,
+        operator: Arc<dyn AnyOperator>,
+        keyed: Arc<AnyKeyed>,
+        due: DueCalls,
+        box_chunk: BoxChunk,
+        make: MakeRdd,
+    ) -> Self {
+        let (node, upstream) = (self.node(), self.as_upstream().operator(name.clone()));
+        let mut stream = DStream::new(self.graph, name.clone(), upstream, move |run| {
+            keyed.rdd(run, box_chunk, |snapshots| {
+                let records = node.rdd(run)?;
+                let batch = AnyBatch {
                     opened: keyed.opened()?,
-                    held: keyed.opened()?.held(),
-                    keyed: keyed.clone(),
                     snapshots,
-                    env: env.clone(),
+                    env: run.env.clone(),
                     label: name.clone(),
                     due: due.clone(),
-                    computed: std::iter::repeat_with(Arc::default).take(env.partitions).collect(),
+                    computed: ComputeOnce::flags(run.env.partitions),
                     read_ahead: OnceLock::new(),
                 };
-                Ok(Rdd::new(env, compute(batch, run)?))
+                make(records, batch, run)
             })
         });
         stream.operator = Some(operator);

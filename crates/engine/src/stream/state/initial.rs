@@ -5,6 +5,7 @@ use millpond_state::KeyBytes;
 use millpond_state::hash;
 use std::any::Any;
 use std::collections::BTreeMap;
+use std::marker::PhantomData;
 use std::sync::{Mutex, OnceLock, PoisonError};
 
 use millpond_state::{PartitionGuard, Slot};
@@ -12,7 +13,7 @@ use serde::Serialize;
 use serde_json::Value as Json;
 
 use super::keyed::KeyedState;
-use crate::rdd::{Key, RddEnv, Value};
+use crate::rdd::{Key, RddEnv, Value, as_type};
 use crate::stream::DStream;
 use crate::stream::fingerprint::CO_PARTITIONED;
 use crate::stream::scope::{Scope, task_of_key};
@@ -20,8 +21,14 @@ use millpond_connector::error::{Error, Result};
 
 /// The initial states, if any.
 pub(crate) struct Initial<K, S> {
-    given: OnceLock<Mutex<Vec<(K, S)>>>,
+    given: OnceLock<Mutex<AnyStates>>,
+    /// `None` if the operator takes no initial state, so that the conversion is not compiled for its rows.
+    convert: Option<fn(GivenStates) -> Result<AnyStates>>,
+    types: PhantomData<fn() -> (K, S)>,
 }
+
+/// A `Vec<(K, S)>`.
+type AnyStates = Box<dyn Any + Send>;
 
 /// States of any type, with a conversion to other types of the same serde form.
 pub(crate) struct GivenStates {
@@ -55,19 +62,28 @@ impl GivenStates {
     }
 }
 
-impl<K, S> Default for Initial<K, S> {
-    fn default() -> Self {
-        Initial { given: OnceLock::new() }
-    }
-}
-
 impl<K: Key, S: Value> Initial<K, S> {
+    pub(super) fn accepted() -> Self {
+        Initial { given: OnceLock::new(), convert: Some(Self::convert), types: PhantomData }
+    }
+
+    pub(super) fn refused() -> Self {
+        Initial { given: OnceLock::new(), convert: None, types: PhantomData }
+    }
+
     pub(super) fn is_given(&self) -> bool {
         self.given.get().is_some()
     }
 
     /// Sets the states. Can only be called once. The last state of each key wins.
     pub(super) fn give(&self, states: GivenStates) -> Result<()> {
+        let Some(convert) = self.convert else { return Err(not_directly()) };
+        let outcome = self.given.set(Mutex::new(convert(states)?));
+        outcome.map_err(|_| Error::configuration("there is an initial state already"))
+    }
+
+    /// Converts and checks the states, and keeps those of this task.
+    fn convert(states: GivenStates) -> Result<AnyStates> {
         let share = states.share;
         let states = match states.typed.downcast::<Vec<(K, S)>>() {
             Ok(states) => *states,
@@ -98,8 +114,7 @@ impl<K: Key, S: Value> Initial<K, S> {
                 kept.push((key, state));
             }
         }
-        let outcome = self.given.set(Mutex::new(kept));
-        outcome.map_err(|_| Error::configuration("there is an initial state already"))
+        Ok(Box::new(kept))
     }
 
     /// Stores the initial states of a partition, each converted by `make`, and returns their slots.
@@ -111,7 +126,8 @@ impl<K: Key, S: Value> Initial<K, S> {
         make: impl Fn(S) -> V,
     ) -> Result<Vec<Slot>> {
         let Some(given) = self.given.get() else { return Ok(Vec::new()) };
-        let given = given.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut given = given.lock().unwrap_or_else(PoisonError::into_inner);
+        let given = as_type::<Vec<(K, S)>>(&mut **given);
         let mut mine = BTreeMap::new();
         for (number, (key, _)) in given.iter().enumerate() {
             let key = KeyBytes::encode_with(state.key_codec(), key)?;

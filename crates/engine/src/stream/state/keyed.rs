@@ -41,7 +41,7 @@ pub(crate) struct Timed<S> {
 #[derive(Clone)]
 pub(crate) struct Opened {
     pub(crate) states: States,
-    timeout_ms: Option<u64>,
+    pub(crate) timeout_ms: Option<u64>,
     pub(crate) times: Option<Operator<Row>>,
     /// Set if the program uses timers.
     pub(crate) timers: Option<Operator<TimerRow>>,
@@ -79,7 +79,7 @@ impl Resumed {
 }
 
 impl Opened {
-    pub(super) fn held<S>(&self) -> Held<S> {
+    pub(crate) fn held<S>(&self) -> Held<S> {
         match self.timeout_ms {
             None => Held::Plain(self.states.typed()),
             Some(timeout_ms) => Held::Timed(self.states.typed(), timeout_ms),
@@ -152,10 +152,20 @@ pub(crate) struct AnyKeyed {
 
 impl<K: Key, S: Value> KeyedState<K, S> {
     pub(crate) fn new(name: Arc<str>, kind: &'static str, keys: Arc<KeyType>, timeouts: Option<Timeouts>) -> Arc<Self> {
+        Self::with_initial(name, kind, keys, timeouts, Initial::accepted())
+    }
+
+    pub(super) fn with_initial(
+        name: Arc<str>,
+        kind: &'static str,
+        keys: Arc<KeyType>,
+        timeouts: Option<Timeouts>,
+        initial: Initial<K, S>,
+    ) -> Arc<Self> {
         let types = Types::new(keys, Part::at::<S>(&[]));
         Arc::new(KeyedState {
             any: AnyKeyed::new(ValueType::of::<S>(), AnySpec::set_keys::<K>, name, kind, types, timeouts),
-            initial: Initial::default(),
+            initial,
         })
     }
 
@@ -237,6 +247,41 @@ impl AnyKeyed {
     /// Returns the type of the stored rows, and the function that finds the state in one.
     pub(super) fn rows(&self) -> (ValueType, StateIn) {
         self.timeout_ms.get().and(self.timeouts).map_or((self.of, |row| Some(row)), |timed| (timed.of, timed.state))
+    }
+
+    fn tables(&self) -> Vec<&str> {
+        match (self.has_timers.get(), self.timeout_ms.get()) {
+            (Some(()), _) => vec![&self.name, self.times.name(), self.timers.name(), self.timer_pages.name()],
+            (_, Some(_)) => vec![&self.name, self.times.name()],
+            _ => vec![&self.name],
+        }
+    }
+
+    fn close(&self) {
+        *self.open.write().unwrap_or_else(PoisonError::into_inner) = None;
+        self.times.close();
+        self.timers.close();
+        self.timer_pages.close();
+    }
+
+    fn set_timeout(&self, timeout_ms: u64) -> Result<(), String> {
+        if self.timeouts.is_none() {
+            return Err("it has no timeouts: only map_with_state has".into());
+        }
+        if self.has_timers.get().is_some() {
+            return Err("it has timers: set one instead".into());
+        }
+        self.timeout_ms.set(timeout_ms).map_err(|_| "it has a timeout already".to_owned())
+    }
+
+    fn set_timers(&self) -> Result<(), String> {
+        if self.timeouts.is_none() {
+            return Err("it has no timers: only map_with_state has".into());
+        }
+        if self.timeout_ms.get().is_some() {
+            return Err("it has a timeout: set a timer instead".into());
+        }
+        self.has_timers.set(()).map_err(|()| "it has timers already".to_owned())
     }
 
     fn open_states(&self, store: &StateStore, kind: &str) -> Result<States> {
@@ -329,18 +374,11 @@ impl<K: Key, S: Value> AnyOperator for KeyedState<K, S> {
     }
 
     fn tables(&self) -> Vec<&str> {
-        match (self.has_timers.get(), self.timeout_ms.get()) {
-            (Some(()), _) => vec![&self.name, self.times.name(), self.timers.name(), self.timer_pages.name()],
-            (_, Some(_)) => vec![&self.name, self.times.name()],
-            _ => vec![&self.name],
-        }
+        self.any.tables()
     }
 
     fn close(&self) {
-        *self.open.write().unwrap_or_else(PoisonError::into_inner) = None;
-        self.times.close();
-        self.timers.close();
-        self.timer_pages.close();
+        self.any.close()
     }
 
     fn stored_types(&self) -> Option<&Types> {
@@ -352,23 +390,11 @@ impl<K: Key, S: Value> AnyOperator for KeyedState<K, S> {
     }
 
     fn set_timeout(&self, timeout_ms: u64) -> Result<(), String> {
-        if self.timeouts.is_none() {
-            return Err("it has no timeouts: only map_with_state has".into());
-        }
-        if self.has_timers.get().is_some() {
-            return Err("it has timers: set one instead".into());
-        }
-        self.timeout_ms.set(timeout_ms).map_err(|_| "it has a timeout already".to_owned())
+        self.any.set_timeout(timeout_ms)
     }
 
     fn set_timers(&self) -> Result<(), String> {
-        if self.timeouts.is_none() {
-            return Err("it has no timers: only map_with_state has".into());
-        }
-        if self.timeout_ms.get().is_some() {
-            return Err("it has a timeout: set a timer instead".into());
-        }
-        self.has_timers.set(()).map_err(|()| "it has timers already".to_owned())
+        self.any.set_timers()
     }
 
     fn due_ms(&self, env: &RddEnv) -> Result<u64> {

@@ -10,9 +10,13 @@ pub(crate) fn look_up<K: Key, V, S: Value>(
     state: &mut PartitionGuard<S>,
     buckets: &[Bucket<Keyed<K, V>>],
 ) -> Result<Vec<Slot>> {
-    let mut slots = Vec::with_capacity(buckets.iter().map(Bucket::len).sum());
+    let mut slots = Vec::with_capacity(Bucket::total(buckets));
     let mut block = KeyBlock::default();
-    buckets.iter().flat_map(Bucket::pieces).try_for_each(|piece| find(state, piece, &mut block, &mut slots))?;
+    for bucket in buckets {
+        for piece in bucket.pieces() {
+            find(state, piece, &mut block, &mut slots)?;
+        }
+    }
     state.load_misses()?;
     Ok(slots)
 }
@@ -25,20 +29,23 @@ pub(crate) fn for_each_looked_up<K: Key, V, S: Value>(
     buckets: Vec<Bucket<Keyed<K, V>>>,
     mut each: impl FnMut(&mut PartitionGuard<S>, Keyed<K, V>, Slot) -> Result<()>,
 ) -> Result<()> {
-    let (mut block, mut slots, mut found) = (KeyBlock::default(), Vec::new(), Vec::new());
-    let mut pieces = buckets.into_iter().flat_map(Bucket::into_pieces).peekable();
-    while let Some(piece) = pieces.next() {
-        find(state, &piece, &mut block, &mut slots)?;
-        found.push(piece);
-        if state.has_misses() && pieces.peek().is_some() {
+    let (mut block, mut slots) = (KeyBlock::default(), Vec::new());
+    let (mut pieces, mut done) = (Bucket::all_pieces(buckets), 0);
+    for number in 0..pieces.len() {
+        find(state, &pieces[number], &mut block, &mut slots)?;
+        if state.has_misses() && number + 1 < pieces.len() {
             continue;
         }
         state.load_misses()?;
-        // Unlike a `for` loop, this becomes a plain loop over each piece.
-        found.drain(..).flatten().enumerate().try_for_each(|(position, record)| {
-            state.prefetch_after(&slots, position);
-            each(state, record, slots[position])
-        })?;
+        let mut position = 0;
+        while done <= number {
+            for record in std::mem::take(&mut pieces[done]) {
+                state.prefetch_after(&slots, position);
+                each(state, record, slots[position])?;
+                position += 1;
+            }
+            done += 1;
+        }
         slots.clear();
     }
     Ok(())
@@ -54,11 +61,13 @@ pub(crate) fn find<K: Key, V, S: Value>(
 ) -> Result<()> {
     let codec = *state.key_codec();
     for together in records.chunks(KeyBlock::KEYS) {
-        together.iter().for_each(|record| {
+        for record in together {
             prefetch_key(&record.key);
             prefetch_heap(&record.value);
-        });
-        together.iter().try_for_each(|record| block.push_with(&codec, record.hash, &record.key))?;
+        }
+        for record in together {
+            block.push_with(&codec, record.hash, &record.key)?;
+        }
         state.slots(block, slots);
     }
     Ok(())

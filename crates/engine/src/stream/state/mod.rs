@@ -112,12 +112,12 @@ pub(crate) fn is_by_partition(stored: &str) -> bool {
 }
 
 /// How a table stays consistent when the program drops what is unreadable.
-pub(crate) struct Repair<V> {
-    /// Returns the row that takes the place of an unreadable one.
-    pub(crate) lost: fn() -> Box<dyn Any>,
-    /// Adapts each row after an earlier table of the operator has dropped keys.
-    pub(crate) after_lost_keys: Option<fn(&mut V)>,
+struct Repair {
+    lost: fn() -> Box<dyn Any>,
+    after_lost_keys: Option<ChangeRows>,
 }
+
+type ChangeRows = Box<dyn Fn(&States, &StateStore) -> Result<()> + Send + Sync>;
 
 /// Changes all rows of a table between two batches.
 fn change_all<V: Value>(operator: &Operator<V>, store: &StateStore, change: &dyn Fn(&mut V)) -> Result<()> {
@@ -139,9 +139,6 @@ pub(crate) struct Stateful<V> {
     table: StateTable,
     /// Fits the rows of whole partitions to a task of a rescaled application.
     pub(crate) divide: OnceLock<heritage::Divide<V>>,
-
-    /// Set if rows refer to each other, so that an unreadable one cannot be removed.
-    pub(crate) repair: OnceLock<Repair<V>>,
 }
 
 impl<V> std::ops::Deref for Stateful<V> {
@@ -162,6 +159,8 @@ pub(crate) struct StateTable {
     /// Set if the rows have values of the program.
     types: Option<Types>,
     access: Arc<Access>,
+    /// Set if rows refer to each other, so that an unreadable one cannot be removed.
+    repair: OnceLock<Repair>,
     open: RwLock<Option<States>>,
 }
 
@@ -170,7 +169,16 @@ type States = Arc<millpond_state::AnyOperator>;
 
 impl StateTable {
     fn new(of: ValueType, name: Arc<str>, kind: &'static str, types: Option<Types>, keys: fn(&mut AnySpec)) -> Self {
-        StateTable { of, name, kind, keys, types, access: Arc::default(), open: RwLock::default() }
+        StateTable {
+            of,
+            name,
+            kind,
+            keys,
+            types,
+            access: Arc::default(),
+            repair: OnceLock::new(),
+            open: RwLock::default(),
+        }
     }
 
     /// Returns whether the store has this operator, and has not opened it yet.
@@ -192,8 +200,7 @@ impl StateTable {
         *self.open.write().unwrap_or_else(PoisonError::into_inner) = states;
     }
 
-    /// `lost` makes the rows that replace unreadable ones.
-    fn open_with(&self, store: &StateStore, lost: Option<fn() -> Box<dyn Any>>) -> Result<States> {
+    fn open_in(&self, store: &StateStore) -> Result<()> {
         let mut spec = self.access.spec(self.of, &self.name, self.kind);
         (self.keys)(&mut spec);
         if let Some(types) = &self.types {
@@ -204,11 +211,18 @@ impl StateTable {
             }
             let stored = stored.iter().find(|record| *record.name == *self.name && record.kind == self.kind);
             types.apply(&mut spec, stored, |row| row.state)?;
-            if let Some(lost) = lost.filter(|_| types.has_rescue()) {
+            if let Some(&Repair { lost, .. }) = self.repair.get().filter(|_| types.has_rescue()) {
                 spec.rescue = Some(Box::new(move |_, _| Ok(Some(lost()))));
             }
         }
-        Ok(store.any_operator(spec)?)
+        let states = store.any_operator(spec)?;
+        if let Some(Repair { after_lost_keys: Some(adapt), .. }) = self.repair.get()
+            && self.has_lost_keys()
+        {
+            adapt(&states, store)?;
+        }
+        self.set(Some(states));
+        Ok(())
     }
 
     /// Returns whether keys have been dropped as unreadable since the last call.
@@ -236,7 +250,15 @@ impl<V: Value> Stateful<V> {
         keys: fn(&mut AnySpec),
     ) -> Arc<Self> {
         let table = StateTable::new(ValueType::of::<V>(), name, kind, types, keys);
-        Arc::new(Stateful { table, divide: OnceLock::new(), repair: OnceLock::new() })
+        Arc::new(Stateful { table, divide: OnceLock::new() })
+    }
+
+    /// Keeps rows that refer to each other consistent. `lost` returns the row that takes the place of an unreadable one.
+    /// `after_lost_keys` adapts each row after an earlier table of the operator has dropped keys.
+    pub(crate) fn set_repair(&self, lost: fn() -> Box<dyn Any>, after_lost_keys: Option<fn(&mut V)>) {
+        let after_lost_keys = after_lost_keys
+            .map(|adapt| -> ChangeRows { Box::new(move |states, store| change_all(&states.typed(), store, &adapt)) });
+        self.repair.get_or_init(|| Repair { lost, after_lost_keys });
     }
 
     /// Returns the operator's state for one batch.
@@ -251,15 +273,7 @@ impl<V: Value> AnyOperator for Stateful<V> {
     }
 
     fn open(&self, store: &StateStore) -> Result<()> {
-        let repair = self.repair.get();
-        let states = self.open_with(store, repair.map(|repair| repair.lost))?;
-        if let Some(Repair { after_lost_keys: Some(adapt), .. }) = repair
-            && self.has_lost_keys()
-        {
-            change_all(&states.typed(), store, adapt)?;
-        }
-        self.set(Some(states));
-        Ok(())
+        self.open_in(store)
     }
 
     fn close(&self) {
@@ -287,12 +301,7 @@ pub(crate) struct StagedState<V: Value> {
 impl<V: Value> Effect for StagedState<V> {
     fn keep(mut self: Box<Self>) -> Result<()> {
         self.once.kept();
-        if let Some(times) = self.times {
-            times.into_rows().commit_task()?;
-        }
-        if let Some(mut timers) = self.timers {
-            timers.commit_task()?;
-        }
+        commit_additional(self.times.take(), self.timers.take())?;
         Ok(self.state.commit_task()?)
     }
 
@@ -300,6 +309,16 @@ impl<V: Value> Effect for StagedState<V> {
         // Dropping the additional rows rolls them back.
         self.state.rollback_task();
     }
+}
+
+fn commit_additional(times: Option<Times>, timers: Option<PartitionGuard<TimerRow>>) -> Result<()> {
+    if let Some(times) = times {
+        times.into_rows().commit_task()?;
+    }
+    if let Some(mut timers) = timers {
+        timers.commit_task()?;
+    }
+    Ok(())
 }
 
 impl<T: Item> Effect for Pages<T> {
@@ -320,6 +339,11 @@ pub(crate) struct ComputeOnce {
 }
 
 impl ComputeOnce {
+    /// Returns a flag for each partition of a batch.
+    pub(crate) fn flags(partitions: usize) -> Vec<Arc<AtomicBool>> {
+        (0..partitions).map(|_| Arc::default()).collect()
+    }
+
     pub(crate) fn begin(computed: &Arc<AtomicBool>, name: &str) -> Result<Self> {
         if computed.swap(true, Ordering::Relaxed) {
             return Err(Error::new(

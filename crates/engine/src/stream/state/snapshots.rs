@@ -1,13 +1,14 @@
 //! `state_snapshots`: a second stream with all keys and states of an operator after each batch.
 
 use millpond_connector::codec;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::any::Any;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use millpond_state::PartitionGuard;
 
-use super::keyed::KeyedState;
+use super::keyed::AnyKeyed;
 use crate::exec::{Stage, Task};
-use crate::rdd::{Compute, Feed, Key, Out, Rdd, Value};
+use crate::rdd::{AnyRdd, BoxChunk, Compute, Feed, Key, Out, Rdd, Value, as_type};
 use crate::stream::{BatchRun, DStream};
 use millpond_connector::error::{Error, Result};
 use millpond_connector::source::{chunk, chunk_len};
@@ -16,17 +17,21 @@ use millpond_connector::source::{chunk, chunk_len};
 const LIMIT_BYTES: u64 = 256 << 20;
 
 /// The states of one batch, by partition, in chunks. A retry replaces the states of the earlier attempt.
-pub(crate) struct Snapshots<K, S>(Vec<Mutex<Chunks<K, S>>>);
+pub(crate) struct Snapshots(Vec<Mutex<Option<Box<dyn Any + Send>>>>);
 
 type Chunks<K, S> = Vec<Vec<(K, S)>>;
 
-impl<K, S> Snapshots<K, S> {
+impl Snapshots {
     pub(crate) fn new(partitions: usize) -> Arc<Self> {
         Arc::new(Snapshots((0..partitions).map(|_| Mutex::default()).collect()))
     }
 
-    pub(crate) fn set(&self, partition: usize, states: Gathered<K, S>) {
-        *self.0[partition].lock().unwrap_or_else(PoisonError::into_inner) = states.chunks;
+    pub(crate) fn set<K: Key, S: Value>(&self, partition: usize, states: Gathered<K, S>) {
+        *self.lock(partition) = Some(Box::new(states.chunks));
+    }
+
+    fn lock(&self, partition: usize) -> MutexGuard<'_, Option<Box<dyn Any + Send>>> {
+        self.0[partition].lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
@@ -93,28 +98,29 @@ impl<K: Key, S: Value> Gathered<K, S> {
     }
 }
 
-impl<K: Key, S: Value> KeyedState<K, S> {
+impl AnyKeyed {
     /// Returns the operator's `Rdd` of a batch, created by `make`. With snapshots, it is computed once for both
     /// streams.
-    pub(crate) fn rdd<U: Send + 'static>(
+    pub(crate) fn rdd(
         &self,
         run: &Arc<BatchRun>,
-        make: impl FnOnce(Option<Arc<Snapshots<K, S>>>) -> Result<Rdd<'static, U>>,
-    ) -> Result<Rdd<'static, U>> {
+        box_chunk: BoxChunk,
+        make: impl FnOnce(Option<Arc<Snapshots>>) -> Result<AnyRdd>,
+    ) -> Result<AnyRdd> {
         let Some(&(kept, snapshots)) = self.snapshots.get() else { return make(None) };
         let snapshots = run.once(snapshots, || Ok(Snapshots::new(run.env.partitions)))?;
-        let kept = run.once(kept, || Ok(make(Some(snapshots))?.keep()))?;
+        let kept = run.once(kept, || Ok(make(Some(snapshots))?.keep_any(box_chunk)))?;
         Ok(Rdd::kept(run.env.clone(), kept))
     }
 }
 
-struct SnapshotRdd<K, S> {
+struct SnapshotRdd {
     /// The stages that compute the snapshots.
     stages: Vec<Arc<dyn Stage>>,
-    snapshots: Arc<Snapshots<K, S>>,
+    snapshots: Arc<Snapshots>,
 }
 
-impl<K: Key + Clone, S: Value> Compute<(K, S)> for SnapshotRdd<K, S> {
+impl<K: Key + Clone, S: Value> Compute<(K, S)> for SnapshotRdd {
     fn feed(&self) -> Feed<'_> {
         Feed::Own(self.snapshots.0.len())
     }
@@ -124,9 +130,13 @@ impl<K: Key + Clone, S: Value> Compute<(K, S)> for SnapshotRdd<K, S> {
     }
 
     fn compute(&self, partition: usize, _: &Task, out: &mut Out<'_, (K, S)>) -> Result<()> {
-        let kept = &self.snapshots.0[partition];
         for index in 0.. {
-            let chunk = match kept.lock().unwrap_or_else(PoisonError::into_inner).get(index) {
+            let chunk = match self
+                .snapshots
+                .lock(partition)
+                .as_mut()
+                .and_then(|kept| as_type::<Chunks<K, S>>(&mut **kept).get(index))
+            {
                 Some(chunk) => chunk.clone(),
                 None => return Ok(()),
             };
@@ -169,7 +179,7 @@ impl<'g, T: Send + 'static> DStream<'g, T> {
         let node = self.node();
         DStream::new(self.graph.clone(), label, self.as_upstream(), move |run| {
             let stages = node.rdd(run)?.op.dependencies();
-            let snapshots = run.once(memo, || Ok(Snapshots::<K, S>::new(run.env.partitions)))?;
+            let snapshots = run.once(memo, || Ok(Snapshots::new(run.env.partitions)))?;
             Ok(Rdd::new(run.env.clone(), SnapshotRdd { stages, snapshots }))
         })
     }

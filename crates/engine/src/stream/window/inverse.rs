@@ -95,8 +95,8 @@ where
 
         let mut state = self.keys.operator()?.partition(panes.partition());
         let mut slots = Vec::with_capacity(leaving.len() + entering.len());
-        look_up(&mut state, &leaving, |(key, _)| key, &mut slots)?;
-        look_up(&mut state, &entering, |(key, _)| key, &mut slots)?;
+        look_up(&mut state, &leaving, &mut slots)?;
+        look_up(&mut state, &entering, &mut slots)?;
         state.load_misses()?;
         let in_panes = begins_anew.then(|| slots.iter().copied().collect());
         let mut places = slots.iter().enumerate();

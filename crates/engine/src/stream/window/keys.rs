@@ -14,17 +14,20 @@ use millpond_connector::source::{chunk, chunk_len};
 
 /// Looks up the keys of `records` and appends their slots in order. Keys that are not in memory must be loaded
 /// afterwards.
-pub(super) fn look_up<R, K: Key, S: Value>(
+pub(super) fn look_up<K: Key, V, S: Value>(
     state: &mut Partition<S>,
-    records: &[R],
-    key: impl Fn(&R) -> &K,
+    records: &[(K, V)],
     slots: &mut Vec<Slot>,
 ) -> Result<()> {
     let (mut block, codec) = (KeyBlock::default(), *state.key_codec());
     slots.reserve(records.len());
     for together in records.chunks(KeyBlock::KEYS) {
-        together.iter().map(&key).for_each(prefetch_key);
-        together.iter().map(&key).try_for_each(|key| block.push_with(&codec, hash::hash_with(&codec, key)?, key))?;
+        for (key, _) in together {
+            prefetch_key(key);
+        }
+        for (key, _) in together {
+            block.push_with(&codec, hash::hash_with(&codec, key)?, key)?;
+        }
         state.slots(&mut block, slots);
     }
     Ok(())
@@ -40,10 +43,11 @@ pub(super) fn fold_panes<T: Value, K: Key + Clone, C>(
     let mut folded = Vec::new();
     if let [pane] = of {
         panes.read(pane, |records| {
-            folded.extend(records.iter().map(|record| {
+            folded.reserve(records.len());
+            for record in records {
                 let (key, value) = split(record);
-                (key.clone(), value)
-            }));
+                folded.push((key.clone(), value));
+            }
             Ok(())
         })?;
         return Ok(folded);

@@ -15,7 +15,7 @@ use millpond_state::{Partition, PartitionGuard, Slot};
 
 use super::rows::List;
 pub(super) use super::rows::Row;
-use crate::rdd::{RddEnv, Value};
+use crate::rdd::{RddEnv, Value, filled};
 use crate::stream::outside::{Due, json};
 use crate::stream::state::PartitionKeys;
 use millpond_connector::error::{Error, ErrorKind, Result};
@@ -108,7 +108,7 @@ impl<T: Value> Panes<T> {
         self.select(UNGROUPED);
         let (whole, groups) = (*self.list(), self.lists.len());
         for pane in self.until(u64::MAX)? {
-            let mut parts: Vec<Vec<T>> = (0..groups).map(|_| Vec::new()).collect();
+            let mut parts: Vec<Vec<T>> = filled(groups, Vec::new);
             self.read(&pane, |records| {
                 for record in records {
                     parts[group_of(record)? as usize].push(record.clone());

@@ -7,7 +7,7 @@ use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
 use std::time::Duration;
 
-use super::inherit::{self, Inherited};
+use super::inherit::{self, Inherited, KeyOf};
 use super::rows::List;
 use crate::exec::run_stages;
 use crate::stream::outside::{Due, DueCalls, json};
@@ -15,8 +15,8 @@ use millpond_state::{KeyBytes, Operator, PartitionGuard};
 
 use super::panes::{Chunks, Panes, Row, UNGROUPED};
 use crate::exec::{Effect, Task};
-use crate::rdd::{Compute, Feed, Key, Out, Rdd, Value};
-use crate::stream::state::{ComputeOnce, Heritage, PartitionKeys, Repair, Salts, Stateful, Types};
+use crate::rdd::{Compute, Feed, Key, Out, Rdd, Value, filled};
+use crate::stream::state::{ComputeOnce, Heritage, PartitionKeys, Salts, Stateful, Types};
 use crate::stream::{BatchOutputs, BatchRun, DStream, Node, Output};
 use millpond_connector::codec::KeyCodec;
 use millpond_connector::error::Result;
@@ -36,7 +36,7 @@ pub(super) trait Slide<T: Value>: Send + Sync + 'static {
     fn key_of(&self, codec: &KeyCodec, record: &T) -> Result<KeyBytes>;
 
     /// Prepares the panes of an old task for their merge with those of others. The last slide is at `slid_ms` now.
-    fn settle(&self, _: &mut Inherited<T>, _slid_ms: u64, _: &KeyCodec) -> Result<()> {
+    fn settle(&self, _: &mut Inherited, _slid_ms: u64, _: KeyOf<'_>) -> Result<()> {
         Ok(())
     }
 
@@ -45,7 +45,7 @@ pub(super) trait Slide<T: Value>: Send + Sync + 'static {
         Ok(())
     }
 
-    /// See [`Repair::after_lost_keys`].
+    /// See [`Stateful::set_repair`].
     const AFTER_LOST_KEYS: Option<fn(&mut Row<T>)> = None;
 
     /// Returns the group of a record, beginning with 1.
@@ -117,10 +117,7 @@ pub(super) fn stream<'g, T: Value, W: Slide<T>>(
     let Place { name, kind, window_ms, types } = place;
     let panes = Stateful::<Row<T>>::with_types::<(u64, u32, u32)>(format!("{name}/panes").into(), kind, Some(types));
 
-    panes.repair.get_or_init(|| Repair {
-        lost: || Box::new(Row::<T>::Pane { chunks: 0, next: None }),
-        after_lost_keys: W::AFTER_LOST_KEYS,
-    });
+    panes.set_repair(|| Box::new(Row::<T>::Pane { chunks: 0, next: None }), W::AFTER_LOST_KEYS);
     parent.graph.add_operator(panes.clone());
     let asked = parent.graph.next_memo();
     let parent_slide_ms = parent.slide_ms;
@@ -185,7 +182,7 @@ impl<T: Value, W: Slide<T>> Window<T, W> {
             window_ms: self.window_ms,
             slide_ms: self.slide_ms,
             work: slides.then(|| self.work.clone()),
-            computed: (0..run.env.partitions).map(|_| Arc::default()).collect(),
+            computed: ComputeOnce::flags(run.env.partitions),
         };
         Ok(Rdd::new(run.env.clone(), rdd))
     }
@@ -295,7 +292,7 @@ impl<T: Value, W: Slide<T>> Compute<W::Output> for WindowRdd<T, W> {
         if W::GROUPS > 0 && panes.list().oldest.is_some() {
             panes.divide(|record| W::group_of(&self.key_codec, record))?;
         }
-        let mut entering: Vec<Chunks<T>> = (0..=W::GROUPS).map(|_| Chunks::new(end_ms)).collect();
+        let mut entering: Vec<Chunks<T>> = filled(W::GROUPS as usize + 1, || Chunks::new(end_ms));
         self.parent.op.compute(partition, task, &mut |chunk| {
             task.enter_with(&self.label, chunk.len());
             for record in chunk {

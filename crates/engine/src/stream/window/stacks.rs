@@ -7,11 +7,12 @@
 //! leaves, only this value has to be copied. Each pane is turned once, so there is a turn per window length. Values stay in
 //! order, so the function only needs to be associative.
 
-use std::collections::BTreeMap;
+use std::any::Any;
 use std::collections::HashSet;
+use std::collections::btree_map::{BTreeMap, Entry};
 use std::sync::Arc;
 
-use super::inherit::Inherited;
+use super::inherit::{AnyRecord, Inherited, KeyOf};
 use super::panes::UNGROUPED;
 use super::rows::List;
 use millpond_state::{KeyBytes, Partition, Slot, hash};
@@ -21,7 +22,7 @@ use super::keys::{Stays, fold_panes, is_orphan, look_up, put_out};
 use super::panes::Panes;
 use super::run::{Slide, StagedKeys, Times};
 use crate::exec::{Effect, Task};
-use crate::rdd::{CombineTable, Key, Out, Value, combine, encoded};
+use crate::rdd::{CombineTable, Key, Out, Value, as_type, combine, encoded};
 use crate::stream::outside::Due;
 use crate::stream::state::{Heritage, Stateful};
 use millpond_connector::codec::KeyCodec;
@@ -69,30 +70,23 @@ where
     const HAS_ROWS_OF_KEYS: bool = true;
 
     /// Turns all panes of the last window, because tasks have turned at different times.
-    fn settle(&self, old: &mut Inherited<(K, Option<V>)>, slid_ms: u64, codec: &KeyCodec) -> Result<()> {
-        let mut backs = BTreeMap::<Vec<u8>, Option<V>>::new();
-        for (time, (records, _)) in old.panes.iter_mut().rev() {
-            // A pane that has not entered may have been made of several, and must have each key once.
-            let mut entering = BTreeMap::<_, (K, Option<V>)>::new();
-            for record in records.iter_mut() {
-                let key = self.key_of(codec, record)?.as_bytes().to_vec();
-                if *time > slid_ms {
-                    let (_, value) = entering.entry(key).or_insert_with(|| (record.0.clone(), None));
-                    *value = self.fold(value.take(), record.1.take());
-                } else {
-                    let back = backs.entry(key).or_default();
-                    record.1 = self.fold(record.1.take(), back.clone());
-                    if *time > old.turned {
-                        std::mem::swap(&mut record.1, back);
-                    }
-                }
+    fn settle(&self, old: &mut Inherited, slid_ms: u64, key_of: KeyOf<'_>) -> Result<()> {
+        let value_of: fn(&mut dyn Any) -> &mut Option<V> = |record| &mut as_type::<(K, Option<V>)>(record).1;
+        let join = |older: &mut dyn Any, newer: &mut dyn Any| {
+            let value = value_of(older);
+            *value = self.fold(value.take(), value_of(newer).take());
+        };
+        let mut backs = Vec::new();
+        turn_inherited(old, slid_ms, key_of, &join, &mut |record, key, was_turned| {
+            if key == backs.len() {
+                backs.push(None);
             }
-            if *time > slid_ms {
-                *records = entering.into_values().collect();
+            let (value, back) = (value_of(record), &mut backs[key]);
+            *value = self.fold(value.take(), back.clone());
+            if !was_turned {
+                std::mem::swap(value, back);
             }
-        }
-        old.turned = slid_ms;
-        Ok(())
+        })
     }
 
     fn settle_keys(&self, heritage: &Heritage<'_>) -> Result<()> {
@@ -148,6 +142,38 @@ where
     }
 }
 
+/// Visits the panes of an old task, newest first. In those that have not entered, `join` combines the records of a key. `turn` gets
+/// each other record, the number of its key in order of appearance, and whether its pane was turned before.
+fn turn_inherited(
+    old: &mut Inherited,
+    slid_ms: u64,
+    key_of: KeyOf<'_>,
+    join: &dyn Fn(&mut dyn Any, &mut dyn Any),
+    turn: &mut dyn FnMut(&mut dyn Any, usize, bool),
+) -> Result<()> {
+    let mut numbers = BTreeMap::new();
+    for (time, (records, _)) in old.panes.iter_mut().rev() {
+        if *time > slid_ms {
+            // A pane that has not entered may have been made of several, and must have each key once.
+            let mut entering = BTreeMap::<_, AnyRecord>::new();
+            for mut record in records.drain(..) {
+                match entering.entry(key_of(&mut *record)?.as_bytes().to_vec()) {
+                    Entry::Occupied(older) => join(&mut **older.into_mut(), &mut *record),
+                    Entry::Vacant(place) => _ = place.insert(record),
+                }
+            }
+            records.extend(entering.into_values());
+        } else {
+            for record in records {
+                let (key, next) = (key_of(&mut **record)?.as_bytes().to_vec(), numbers.len());
+                turn(&mut **record, *numbers.entry(key).or_insert(next), *time <= old.turned);
+            }
+        }
+    }
+    old.turned = slid_ms;
+    Ok(())
+}
+
 /// Looks up the keys of all panes.
 fn slots_in<K: Key + Clone, V: Value>(
     panes: &mut Panes<(K, Option<V>)>,
@@ -157,7 +183,7 @@ fn slots_in<K: Key + Clone, V: Value>(
     for group in 1..=GROUPS {
         panes.select(group);
         for pane in panes.until(u64::MAX)? {
-            panes.read(&pane, |records| look_up(state, records, |(key, _)| key, &mut slots))?;
+            panes.read(&pane, |records| look_up(state, records, &mut slots))?;
         }
     }
     state.load_misses()?;
@@ -210,12 +236,12 @@ impl<V: Value, F: Fn(V, V) -> V> WithoutInverse<V, F> {
             return self.move_on(state, fronts, backs);
         }
         // Keys that are only in these panes have no value any more.
-        let gone = fold_panes(panes, &leaving, |(key, _)| (key, None), |_, _| None)?;
+        let gone = fold_panes(panes, &leaving, |(key, _)| (key, None::<V>), |_, _| None)?;
         panes.delete(&leaving)?;
         let fronts = self.turn(panes, times.end_ms)?;
         let mut slots = Vec::with_capacity(gone.len() + fronts.len());
-        look_up(state, &gone, |(key, _): &(K, Option<V>)| key, &mut slots)?;
-        look_up(state, &fronts, |(key, _)| key, &mut slots)?;
+        look_up(state, &gone, &mut slots)?;
+        look_up(state, &fronts, &mut slots)?;
         state.load_misses()?;
         let fronts = gone.into_iter().map(|_| None).chain(fronts.into_iter().map(|(_, front)| Some(front)));
         for (front, slot) in fronts.zip(slots) {
@@ -232,8 +258,8 @@ impl<V: Value, F: Fn(V, V) -> V> WithoutInverse<V, F> {
         backs: Vec<(K, Option<V>)>,
     ) -> Result<()> {
         let mut slots = Vec::with_capacity(fronts.len() + backs.len());
-        look_up(state, &fronts, |(key, _)| key, &mut slots)?;
-        look_up(state, &backs, |(key, _)| key, &mut slots)?;
+        look_up(state, &fronts, &mut slots)?;
+        look_up(state, &backs, &mut slots)?;
         state.load_misses()?;
         let mut places = slots.iter().enumerate();
         let empty = || Stacks { front: None, back: None };
