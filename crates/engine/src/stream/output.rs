@@ -298,14 +298,14 @@ impl DStream<'_, Untyped> {
         self,
         name: &str,
         has_tombstones: bool,
-        sink: (Box<dyn Sink>, bool),
+        (sink, at_least_once): (Box<dyn Sink>, bool),
         encode: Box<EncodeChunk>,
     ) {
         self.needs_complete_results();
         if has_tombstones {
             self.graph.with_parts(|parts| parts.outlets.needs_removals(&self.upstream));
         }
-        let (name, number, keep_values) = self.graph.add_sink(name, sink, &self.upstream);
+        let (name, number, keep_values) = self.graph.add_sink(name, (sink, at_least_once), &self.upstream);
         self.graph.note_steps(&name, &self.lineage);
         let output = SinkOutput { name, number, keep_values, has_tombstones, node: self.node(), encode: encode.into() };
         self.graph.add_output(Box::new(output));
