@@ -24,6 +24,15 @@ pub(crate) struct Refused {
     pub(crate) partitions: Mutex<Vec<(usize, Vec<MalformedRecord>)>>,
 }
 
+impl Refused {
+    /// Returns the malformed records in the order of the source's partitions.
+    pub(crate) fn in_order(&self) -> Vec<MalformedRecord> {
+        let mut partitions = self.partitions.lock().unwrap_or_else(PoisonError::into_inner).clone();
+        partitions.sort_by_key(|(partition, _)| *partition);
+        partitions.into_iter().flat_map(|(_, records)| records).collect()
+    }
+}
+
 struct Output<'a, 'b, 'p, T> {
     out: &'a mut Out<'b, T>,
     /// Screened records come one by one, and are collected here.

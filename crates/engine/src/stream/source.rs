@@ -1,7 +1,7 @@
 //! Type-erased sources, as the engine drives them, and the streams they produce.
 
 use std::any::Any;
-use std::sync::{Arc, OnceLock, PoisonError};
+use std::sync::{Arc, OnceLock};
 use std::task::Waker;
 use std::time::Duration;
 
@@ -497,14 +497,5 @@ impl<'g, T: Send + 'static> DStream<'g, T> {
             Ok(Rdd::refused(run.env.clone(), kept, refused))
         });
         (accepted, refused)
-    }
-}
-
-impl Refused {
-    /// Returns the malformed records in the order of the source's partitions.
-    pub(crate) fn in_order(&self) -> Vec<MalformedRecord> {
-        let mut partitions = self.partitions.lock().unwrap_or_else(PoisonError::into_inner).clone();
-        partitions.sort_by_key(|(partition, _)| *partition);
-        partitions.into_iter().flat_map(|(_, records)| records).collect()
     }
 }
