@@ -369,7 +369,7 @@ impl<T: Send + 'static> Source for FileSource<T> {
             Error::configuration("an earlier release has planned this batch as lines. Start once with the former decoder, and stop gracefully")
         })?;
         let (mut partitions, on_malformed) = (Vec::<Arc<dyn SourcePartition<T>>>::new(), reading.on_malformed);
-        for ranges in released_ranges(plan, &reading, self.record_framing())? {
+        for ranges in released::partitions(plan, &reading, self.record_framing())? {
             partitions.push(Arc::new(released::FilePartition { ranges, decoder: decoder.clone(), on_malformed }));
         }
         Ok(partitions)
@@ -449,13 +449,6 @@ fn reading(place: &Place, format: &Format, settings: &Settings, running: Option<
         parked: running.map(|running| running.parked.clone()).unwrap_or_default(),
         has_refused: running.map(|running| running.has_refused.clone()).unwrap_or_default(),
     }
-}
-
-/// Returns the partitions in a plan of an earlier release.
-fn released_ranges(plan: &Plan, reading: &Reading, framing: released::Framing) -> Result<Vec<released::Ranges>> {
-    let store = &reading.place.store;
-    let partition = |ranges| released::Ranges { store: store.clone(), ranges, framing, losses: reading.losses.clone() };
-    Ok(released::plan::decode(&plan.read, store.root())?.into_iter().map(partition).collect())
 }
 
 /// Returns whether the files still have all content that a plan stores.

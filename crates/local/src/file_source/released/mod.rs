@@ -8,7 +8,17 @@ pub(super) mod plan;
 pub(super) use decode::{DecodeRun, Framing, Run, malformed};
 pub(super) use partition::{FilePartition, Ranges};
 
+use super::partition::Reading;
+use millpond_connector::error::Result;
 use millpond_connector::rules::Rules;
+use millpond_connector::source::Plan;
+
+/// Returns the partitions in a plan of an earlier release.
+pub(super) fn partitions(plan: &Plan, reading: &Reading, framing: Framing) -> Result<Vec<Ranges>> {
+    let store = &reading.place.store;
+    let partition = |ranges| Ranges { store: store.clone(), ranges, framing, losses: reading.losses.clone() };
+    Ok(plan::decode(&plan.read, store.root())?.into_iter().map(partition).collect())
+}
 
 /// A data set has no plan, so today's reader also serves batches of those releases. Reports text that they read otherwise.
 pub(super) fn report_differences(text: &[u8]) {
