@@ -613,15 +613,25 @@ def test_an_order_drops_the_open_windows_of_one_key_and_so_does_the_replay(tmp_p
     assert run(("end", 30_000)) == ["ada\t200", "bob\t500"]
 
 
-def test_a_state_that_fails_in_every_batch_is_one_dead_letter(tmp_path):
-    def build(words):
-        states = words.map(lambda word: (word, word)).update_state_by_key(
-            "it", lambda values, state: values[0] if values else int(state) and None
-        )
-        return states.map(lambda pair: pair[0])
+def test_a_state_that_fails_in_every_batch_stays_until_the_advised_order_drops_it(tmp_path):
+    def start(divisor):
+        app, channel, amounts = application()
+        sums = amounts.update_state_by_key("it", lambda values, total: sum(values) + (total or 0))
+        sums.map(lambda pair: pair[1] // divisor).sink("out", mp.FileSink("out"))
+        return app.start(), channel
 
-    [dead] = dead_letters_of(tmp_path, build, ["1", "bad", "2", "3"], ["1", "bad", "2", "3"])
-    assert (dead["key"], dead["value"]) == ('"bad"', '"bad"')
+    def total_after(amount):
+        running, channel = start(1)
+        with running:
+            channel.push_blocking(("ada", amount))
+        return lines_in(tmp_path / "out")[-1]
+
+    assert total_after(100) == "100"
+    with pytest.raises(mp.TaskFailed, match="forget .*pond OPERATOR KEY"), start(0)[0] as running:
+        running.await_termination(LIMIT_SECONDS)
+    assert total_after(1) == "101"
+    command("forget", "pond", "it", "ada")
+    assert total_after(1) == "1"
 
 
 def test_a_record_without_a_key_for_a_compacted_topic_is_a_dead_letter(tmp_path, brokers):

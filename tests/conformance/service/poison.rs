@@ -132,3 +132,18 @@ fn stored_orders_of_version_2_are_read() {
         assert_eq!(orders::list(pond(&bench)).unwrap()[0].order, order);
     }
 }
+
+#[test]
+fn a_dead_letter_behind_an_update_without_values_leaves_the_state_of_its_key() {
+    let bench = Bench::new();
+    let pipeline = |pairs: Pairs<'_>| {
+        pairs.graph().dead_letters(5).sink("dead", bench.collection.sink());
+        let totals = pairs.update_state_by_key("totals", |values, old: Option<Pair>| {
+            let new: u64 = values.sum();
+            Some((old.map_or(0, |(total, _)| total) + new, new))
+        });
+        totals.map(|(_, (total, new))| total / new).sink("out", bench.collection.sink());
+    };
+    Life::start(&bench, &pipeline).batch(&[(1, 100)]).batch(&[]).batch(&[(1, 1)]);
+    assert_eq!((output::<u64>(&bench.collection, "out"), dead(&bench).len()), (vec![1, 101], 1));
+}

@@ -404,14 +404,8 @@ impl<K: Key, V: Send + 'static, S: Value, O> UpdateRdd<K, V, S, O> {
                 if visited.slot().is_some_and(touched) {
                     return Ok(());
                 }
-                if !due.admits("the dropped state of a key without values", visited.key(), task.batch.as_ms(), &|| {
-                    json(&visited.get())
-                }) {
-                    // The state is the only input of this call, so it would fail again in every batch.
-                    if due.has_skipped() {
-                        omitted += 1;
-                        visited.put(None);
-                    }
+                if !due.admits("an update without values", visited.key(), task.batch.as_ms(), &|| json(&visited.get()))
+                {
                     return Ok(());
                 }
                 let key: K = codec::decode(visited.key())?;

@@ -296,7 +296,14 @@ impl Driver {
             }
         };
         let input = if plan.records() == 0 { "no input".into() } else { listed(input.collect()) };
-        self.on_call.advice = Some(format!("The batch has {input}. {way_out}"));
+        let of_state = match self.contacts.outside.with_due_calls().is_empty() {
+            true => String::new(),
+            false => format!(
+                ". If the state of a key is at fault, `{COMMAND} forget {} OPERATOR KEY` drops it",
+                self.place()
+            ),
+        };
+        self.on_call.advice = Some(format!("The batch has {input}. {way_out}{of_state}"));
     }
 }
 

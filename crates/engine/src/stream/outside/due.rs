@@ -50,7 +50,6 @@ struct Screening {
     /// Number of calls so far for each key and time.
     counts: HashMap<u64, u64>,
     found: Option<Skipped>,
-    is_last_skipped: bool,
 }
 
 impl DueCalls {
@@ -81,7 +80,6 @@ impl DueCalls {
                 next: 0,
                 counts: HashMap::new(),
                 found: None,
-                is_last_skipped: false,
             })
         });
         Ok(Due { screening, watch: Some(self.outside.signals.watch.clone()) })
@@ -91,11 +89,6 @@ impl DueCalls {
 impl Due {
     pub(in crate::stream) fn screens(&self) -> bool {
         self.screening.is_some()
-    }
-
-    /// Returns whether the last call is left out for good, and not only in a trial.
-    pub(in crate::stream) fn has_skipped(&self) -> bool {
-        self.screening.as_ref().is_some_and(|screening| screening.is_last_skipped)
     }
 
     /// Returns whether to make a call, and gives a sign of life. `what` and `value` describe it in its dead letter.
@@ -112,8 +105,7 @@ impl Screening {
         let hash = xxh3_64_with_seed(key, time_ms);
         let index = hash.wrapping_add(*self.counts.entry(hash).and_modify(|count| *count += 1).or_default());
         self.next += 1;
-        self.is_last_skipped = self.skipped.contains(&index);
-        if self.is_last_skipped {
+        if self.skipped.contains(&index) {
             return false;
         }
         if self.next > self.limit && self.found.is_none() {
