@@ -147,3 +147,16 @@ def test_no_kill_changes_an_answer(start, tmp_path, sink):
     answers = set(re.findall(r"<(\d+-\d+) (\d+)>", said + last.said()))
     assert sorted(int(ticket) for _, ticket in answers) == [*range(1, 201)]
     assert len(lines_in(tmp_path / "out")) == (200 if sink else 0)
+
+
+def test_ids_and_answers_are_renamed_and_removed_with_their_source(tmp_path):
+    def ask(source, change):
+        app = mp.StreamingContext("app", directory=tmp_path / "pond", edition=2, batch_interval=0.01, graceful_stop_timeout=60)
+        totals(app.source(source, requests := mp.Requests(id_retention=3600))).answer(requests)
+        change(app)
+        with app.start():
+            return requests.ask_blocking(1, id="same")
+
+    assert ask("old", lambda _: None) == 1
+    assert ask("new", lambda app: app.renamed("old", "new")) == 1
+    assert ask("other", lambda app: app.removed("new")) == 2

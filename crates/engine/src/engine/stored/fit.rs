@@ -51,7 +51,8 @@ pub(crate) fn open_operators(
 pub(crate) fn is_removed(name: &str, settings: &Settings) -> bool {
     let view = of_view(name).map(|(view, _)| view);
     settings.removed.iter().any(|removed| {
-        view == Some(removed) || matches!(name.strip_prefix(removed), Some("" | GROUPS | ".index" | ".counts"))
+        view == Some(removed)
+            || matches!(name.strip_prefix(removed), Some("" | GROUPS | ".index" | ".counts" | ".ids" | ".answers"))
     })
 }
 

@@ -55,6 +55,7 @@ impl<A: Value + Sync> DStream<'_, (String, A)> {
         }
         graph.with_parts(|parts| {
             parts.has_answers = true;
+            parts.companions.push((source.to_string(), ".answers"));
             parts.after_commit.push(if is_shared {
                 Arc::new(Fetched(replies.clone(), name.clone()))
             } else {
