@@ -29,6 +29,9 @@ pub(crate) trait Table: fmt::Debug + Send + Sync {
     /// Returns the files below the table's location, over a client of their own.
     fn files(&self) -> Result<ObjectFiles>;
 
+    /// Fails if the table cannot take the records. Disturbs no writer.
+    fn check_columns(&self) -> Result<()>;
+
     /// Refuses records that could not be appended later.
     fn check(&self, records: &Records) -> Result<()>;
 

@@ -338,6 +338,8 @@ where
                 }
             };
             let cursor = commits.read_cursor()?;
+            // A new version asks its new sinks before it replaces the old one.
+            self.format.table().filter(|_| cursor.is_none()).map_or(Ok(()), |table| table.check_columns())?;
             // An application that moves into a cluster still has its cursor on the local disk.
             if cursor.is_some() || !outbox.was_used() {
                 self.started = None;

@@ -2,8 +2,11 @@
 
 import signal
 from collections import namedtuple
+from dataclasses import dataclass
 
+import deltalake
 import millpond as mp
+import pyarrow
 import pytest
 from clusters import Site
 from conftest import until
@@ -141,6 +144,11 @@ def test_an_application_with_the_transactional_id_of_another_is_refused(site, ne
         assert running.progress().recoveries == 0
 
 
+@dataclass
+class Row:
+    word: str
+
+
 class Unfit:
     def read_cursor(self, key):
         raise mp.ConfigurationError("its table is missing")
@@ -157,12 +165,15 @@ def with_addition(site, app, addition=None):
         site.write(app.source("more", mp.KafkaSource(site.brokers, f"{site.name}-typo")), "added")
     elif addition == "sink":
         words.sink("added", mp.TransactionalSink(Unfit))
+    elif addition == "columns":
+        deltalake.write_deltalake(site.place / "table", pyarrow.table({"word": [1]}))
+        words.map(Row).sink("added", mp.DeltaSink((site.place / "table").as_uri(), Row))
     elif addition == "fitting":
         site.write(app.source("more", site.source()).running_count("more-counts"), "added")
     return app
 
 
-UNFIT = {"key": "region", "source": "-typo does not exist", "sink": "its table is missing"}
+UNFIT = {"key": "region", "source": "-typo does not exist", "sink": "its table is missing", "columns": "column `word`"}
 
 
 def test_a_version_with_other_keys_or_a_missing_topic_or_table_does_not_get_ready(site):

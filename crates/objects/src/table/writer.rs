@@ -127,6 +127,12 @@ impl Table for Writer {
         Ok((self.open)(self.shape()?).map_err(|error| error.context(&self.name))?.files().clone())
     }
 
+    fn check_columns(&self) -> Result<()> {
+        let shape = self.shape()?;
+        let layout = (self.open)(shape).and_then(|mut log| log.refresh().and_then(|()| log.layout(shape)));
+        layout.map(drop).map_err(|error| error.context(&self.name))
+    }
+
     fn check(&self, records: &Records) -> Result<()> {
         let (shape, layout) = (self.shape()?, lock(&self.layout));
         let (fields, non_empty) =

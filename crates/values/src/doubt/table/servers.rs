@@ -13,7 +13,7 @@ doubts! {
         rust: "Alter the topic, or name its values with `own_topic_setting` or `own_topic_replicas`.",
         python: "Alter the topic, or name its values in `own_topic_settings` or `own_topic_replicas`.";
     CHANGED_RELAY "changed_relay": RefusesStart,
-        "A channel or a receiver leaves the topic of its `through`. Records that wait there are lost, and a receiver begins anew.",
+        "A channel or a receiver leaves the topic of its `through`. Records that wait there are lost, and a receiver begins anew. A `PostgresSource` then needs a new slot, and copies its rows again.",
         both: "Keep that topic, also outside of a cluster and after a rescale.";
     SCHEMA_ID_AS_TEXT "schema_id_as_text": Stops,
         "A record that seems to begin with the id of a schema is read as text.",

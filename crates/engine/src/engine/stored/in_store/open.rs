@@ -136,7 +136,8 @@ impl<'a> Opening<'a> {
         Err(Error::configuration(match local {
             _ if record.successor.is_some() => {
                 format!(
-                    "a cluster has continued the application in {root}, so it cannot run alone with this store again"
+                    "a cluster has continued the application in {root}, so it cannot run alone with this store again. To leave a cluster of one \
+                     task for good, start with its directory and an empty store"
                 )
             }
             Some(local) if is_begun && local.deployment != record.deployment => format!(
@@ -165,7 +166,7 @@ impl<'a> Opening<'a> {
             return Ok(());
         }
         Err(Error::configuration(format!(
-            "{} has the checkpoints of a cluster. To leave a cluster of one task, start with its directory and an empty store",
+            "{} has the checkpoints of a cluster. To leave a cluster of one task for good, start with its directory and an empty store",
             self.objects.root()
         )))
     }
