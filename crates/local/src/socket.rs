@@ -118,11 +118,19 @@ fn connect(address: &str, limit: Duration) -> std::io::Result<TcpStream> {
     let mut last = std::io::Error::new(IoErrorKind::NotFound, "the name has no address");
     for address in address.to_socket_addrs()? {
         match TcpStream::connect_timeout(&address, limit) {
-            Ok(stream) => return Ok(stream),
+            Ok(stream) => return keep_alive(&stream).map(|()| stream),
             Err(error) => last = error,
         }
     }
     Err(last)
+}
+
+/// The source never writes, so only probes notice a peer that has vanished without closing the connection.
+fn keep_alive(stream: &TcpStream) -> std::io::Result<()> {
+    use rustix::net::sockopt;
+    sockopt::set_tcp_keepidle(stream, Duration::from_secs(60))?;
+    sockopt::set_tcp_keepintvl(stream, Duration::from_secs(10))?;
+    Ok(sockopt::set_socket_keepalive(stream, true)?)
 }
 
 /// Reads lines until the end of the stream.
@@ -379,5 +387,16 @@ mod tests {
             };
             assert!(seen.len() == 5 && seen.iter().zip(&expected).all(|(a, b)| fits(a, b)), "{step}: {seen:?}");
         }
+    }
+
+    #[test]
+    fn a_silent_connection_is_probed_after_a_minute() {
+        use rustix::net::sockopt;
+        let listener = TcpListener::bind("127.0.0.1:0").unwrap();
+        let stream = connect(&listener.local_addr().unwrap().to_string(), Duration::from_secs(60)).unwrap();
+        assert_eq!(
+            (sockopt::socket_keepalive(&stream), sockopt::tcp_keepidle(&stream)),
+            (Ok(true), Ok(Duration::from_secs(60)))
+        );
     }
 }

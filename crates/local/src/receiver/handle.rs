@@ -213,7 +213,7 @@ impl<T> ReceiverHandle<T> {
     pub fn restart_after(&self, reason: impl fmt::Display, delay: Duration) {
         if !self.is_stopped() {
             self.report(format_args!("{reason}; it is started again in {} ms", delay.as_millis()));
-            self.lifecycle.restart(self.incarnation, delay);
+            self.lifecycle.restart(self.incarnation, delay, reason.to_string());
         }
     }
 

@@ -11,6 +11,9 @@ use super::{Receiver, ReceiverHandle};
 use millpond_connector::error::{Error, ErrorKind, Result};
 use millpond_connector::guard::{Place, UserCode};
 
+/// The console takes an error for past if it is not repeated.
+const REPORT_EVERY_MS: u64 = 30_000;
+
 /// Maximum sleep of the thread, in case it misses a notification.
 const LOOK: Duration = Duration::from_secs(1);
 
@@ -29,6 +32,8 @@ struct State {
     /// Number of starts. Handles of earlier starts have no effect.
     incarnation: u64,
     restart: Option<Duration>,
+    /// Why the receiver was restarted last.
+    reason: String,
     /// Stop permanently.
     stop: bool,
     /// Whether `on_start` was called, but not yet `on_stop`.
@@ -54,10 +59,11 @@ impl Lifecycle {
     }
 
     /// Requests a restart after a delay. Has no effect if the incarnation has ended.
-    pub(crate) fn restart(&self, incarnation: u64, delay: Duration) {
+    pub(crate) fn restart(&self, incarnation: u64, delay: Duration, reason: String) {
         let mut state = self.lock();
         if state.incarnation == incarnation {
             state.restart.get_or_insert(delay);
+            state.reason = reason;
             self.changed.notify_all();
         }
     }
@@ -179,11 +185,15 @@ fn live_once<R: Receiver>(
     report(receiver.call(Place::ReceiverStop, Receiver::on_stop));
     lifecycle.lock().active = false;
     outside.events.stopped();
-    match delay {
-        Some(delay) => lifecycle.wait_until(
-            outside,
-            outside.clock.now_ms().saturating_add(u64::try_from(delay.as_millis()).unwrap_or(u64::MAX)),
-        ),
-        None => false,
+    let Some(delay) = delay else { return false };
+    let end_ms = outside.clock.now_ms().saturating_add(u64::try_from(delay.as_millis()).unwrap_or(u64::MAX));
+    while lifecycle.wait_until(outside, end_ms.min(outside.clock.now_ms() + REPORT_EVERY_MS)) {
+        if outside.clock.now_ms() >= end_ms {
+            return true;
+        }
+        let what =
+            format!("receiver of source `{}` waits for its restart: {}", outside.source, lifecycle.lock().reason);
+        outside.events.error(Error::new(ErrorKind::Retry, what));
     }
+    false
 }

@@ -28,6 +28,7 @@ pub(crate) struct Ranges {
     pub(crate) store: Arc<dyn FileStore>,
     pub(crate) ranges: Vec<Range>,
     pub(crate) framing: Framing,
+    /// Receives reports of lost files, if the program accepts losses.
     pub(in super::super) losses: Option<Losses>,
 }
 

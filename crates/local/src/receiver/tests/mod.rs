@@ -288,6 +288,21 @@ fn l4_restart_stops_and_starts_again_after_the_delay() {
 }
 
 #[test]
+fn a_long_wait_for_a_restart_is_reported_again_and_again() {
+    let world = World::new();
+    let (mut source, handle, _inbox) = world.receiver(|source| source);
+    handle.restart_after("refused", Duration::MAX);
+    world.next_error();
+    for _ in 0..2 {
+        eventually("another report", || {
+            world.clock.set_ms(world.clock.now_ms() + 30_000);
+            world.events.try_iter().any(|event| matches!(event, SourceEvent::Error(error) if error.to_string().contains("waits for its restart: refused")))
+        });
+    }
+    source.stop();
+}
+
+#[test]
 fn j6_what_a_receiver_stores_while_it_stops_counts() {
     let world = World::with_budget(20);
     let (mut source, handle, _) =
