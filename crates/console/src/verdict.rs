@@ -21,6 +21,8 @@ const BACKLOG_BATCHES: u64 = 5;
 /// Input piles up if it grows, and if at least this many records have waited for this long.
 const PILE_RECORDS: u64 = 100;
 const PILE_MS: u64 = 5000;
+/// With results this new, a shorter interval that is exceeded or left out says nothing.
+const PROMPT_MS: u64 = 50;
 
 /// The state of an application in words.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -187,8 +189,11 @@ fn load(status: &Status, summary: &Summary) -> Verdict {
     let slowest = summary.slowest.as_ref().map(|slowest| (&slowest.name, (slowest.share * 100.0).round()));
     let named = slowest.map_or(String::new(), |(name, share)| format!(" Slowest: `{name}` ({share} %)."));
     let takes = format!("a batch takes {percent} % of its interval.");
+    let is_prompt = status.batch_interval_ms < PROMPT_MS && status.now_ms < status.cursors.committed_ms + PROMPT_MS;
     if status.batches.is_empty() {
         verdict(Level::Good, "running", "Running. No batch has been completed yet.")
+    } else if is_prompt && (status.is_idle() || summary.load >= LITTLE_ROOM) {
+        verdict(Level::Good, "keeping up", format!("Keeping up: results are less than {PROMPT_MS} ms old."))
     } else if status.is_idle() {
         verdict(Level::Good, "keeping up", "Keeping up: there is no input, so no batch is due.")
     } else if summary.load < LITTLE_ROOM {
@@ -294,6 +299,15 @@ mod tests {
         // The next batches take that many.
         status.batches.iter_mut().for_each(|batch| batch.records_behind = batch.records_behind.map(|n| n - 99_900));
         assert!(sentence(&status).starts_with("Keeping up, with little room"));
+    }
+
+    #[test]
+    fn with_a_tiny_interval_the_age_of_the_results_decides() {
+        for active_ms in [0, 60_200] {
+            let mut status = Status { batch_interval_ms: 1, missed_batches: 0, active_ms, ..running([3, 2]) };
+            status.cursors.committed_ms = 60_190;
+            assert_eq!(sentence(&status), "Keeping up: results are less than 50 ms old.");
+        }
     }
 
     #[test]
