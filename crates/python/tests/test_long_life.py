@@ -643,3 +643,17 @@ def test_a_record_without_a_key_for_a_compacted_topic_is_a_dead_letter(tmp_path,
 
     [dead] = dead_letters_of(tmp_path, build, ["1", "bad", "3"], ["1", "3"])
     assert "needs a key" in dead["error"]
+
+
+def test_an_order_for_a_distinct_count_is_refused_because_it_would_find_no_key():
+    def run():
+        app, _, pairs = application()
+        pairs.event_time("time", lambda pair: pair[1], out_of_orderness=5).tumbling(10).count_distinct("it").sink(
+            "out", mp.FileSink("out")
+        )
+        app.start().stop_gracefully()
+
+    run()
+    command("forget", "pond", "it", "ada")
+    with pytest.raises(mp.ConfigurationError, match="Refused"):
+        run()

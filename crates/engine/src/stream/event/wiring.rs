@@ -94,7 +94,8 @@ impl<'g, K: Key, V: Send + 'static> EventStream<'g, (K, V)> {
                 R::obey(graph, operator.clone(), second.clone());
                 trees.push(second);
             }
-            if R::FORGETS_ROWS {
+            // The keys of a distinct count are not those of the program.
+            if R::FORGETS_ROWS && !graph.has_companion(name) {
                 forgets::<K>(
                     graph,
                     name,
@@ -276,4 +277,10 @@ fn schedule(graph: &Graph<'_>, name: &str) -> Arc<AtomicBool> {
     graph.schedule(Box::new(move |_| Ok(if stands_still.load(Ordering::Relaxed) { u64::MAX } else { 0 })));
     graph.with_parts(|parts| parts.delaying.push(name.into()));
     flag
+}
+
+impl Graph<'_> {
+    fn has_companion(&self, name: &str) -> bool {
+        self.with_parts(|parts| parts.companions.iter().any(|(of, _)| of == name))
+    }
 }
