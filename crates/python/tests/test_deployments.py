@@ -4,9 +4,7 @@ import signal
 from collections import namedtuple
 from dataclasses import dataclass
 
-import deltalake
 import millpond as mp
-import pyarrow
 import pytest
 from clusters import Site
 from conftest import until
@@ -149,6 +147,11 @@ class Row:
     word: str
 
 
+@dataclass
+class Numbered:
+    word: int
+
+
 class Unfit:
     def read_cursor(self, key):
         raise mp.ConfigurationError("its table is missing")
@@ -166,7 +169,9 @@ def with_addition(site, app, addition=None):
     elif addition == "sink":
         words.sink("added", mp.TransactionalSink(Unfit))
     elif addition == "columns":
-        deltalake.write_deltalake(site.place / "table", pyarrow.table({"word": [1]}))
+        other = mp.StreamingContext("other", directory=site.place / "other", graceful_stop_timeout=100)
+        other.source("in", mp.Channel()).sink("out", mp.DeltaSink((site.place / "table").as_uri(), Numbered))
+        other.start().stop_gracefully()
         words.map(Row).sink("added", mp.DeltaSink((site.place / "table").as_uri(), Row))
     elif addition == "fitting":
         site.write(app.source("more", site.source()).running_count("more-counts"), "added")

@@ -478,8 +478,7 @@ impl<'g, T: Send + 'static> DStream<'g, T> {
         // Both streams share one pass over the records, which are kept until both have read them.
         let node = self.node();
         let kept = self.graph.next_memo();
-        let read = move |run: &Arc<BatchRun>| run.once(kept, || Ok(node.rdd(run)?.keep()));
-        let read = Arc::new(read);
+        let read = Arc::new(move |run: &Arc<BatchRun>| run.once(kept, || Ok(node.rdd(run)?.keep())));
         let mut accepted = {
             let read = read.clone();
             DStream::new(self.graph.clone(), self.label.clone(), self.as_upstream(), move |run| {

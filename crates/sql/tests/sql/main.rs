@@ -8,6 +8,7 @@ mod chaos;
 mod cluster;
 mod data_sets;
 mod directories;
+mod editions;
 mod files;
 mod generated;
 mod grammar;

@@ -19,7 +19,7 @@ use uuid::Uuid;
 use crate::assert_contains;
 
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
-struct Sale {
+pub(crate) struct Sale {
     shop: String,
     price: Decimal,
     sold: DateTime<Utc>,
@@ -44,7 +44,7 @@ struct Terms {
     big: i128,
 }
 
-fn sales() -> Vec<Sale> {
+pub(crate) fn sales() -> Vec<Sale> {
     let sale = |shop: &str, price: &str, sold: &str, cents, refund, tip| Sale {
         shop: shop.into(),
         price: price.parse().unwrap(),
@@ -384,18 +384,6 @@ fn doubt_decimal_quotient() {
     let sql = "select concat(cents / 1000) from batch limit 1";
     assert_eq!(in_pipeline(1, sql, "1.1000"), [Doubt::DECIMAL_QUOTIENT]);
     assert_eq!(in_pipeline(2, sql, "1"), []);
-}
-
-#[test]
-fn the_edition_of_a_batch_context_holds_for_its_queries() {
-    let sql = "select concat(cents / 1000) from batch limit 1";
-    for (edition, expected) in [(1, "1.1000"), (2, "1")] {
-        let batch = BatchContext::builder().edition(edition).open().unwrap();
-        let sales = batch.parallelize(sales(), 1);
-        let frame = Tables::new().data_set("batch", &sales).unwrap().dataframe(sql).unwrap();
-        assert_eq!(frame.to_rdd::<String>(&batch).unwrap().collect().unwrap(), [expected]);
-        assert_eq!(sales.sql::<String>(sql).unwrap().collect().unwrap(), [expected]);
-    }
 }
 
 #[test]

@@ -51,7 +51,7 @@ impl StatusSnapshot {
         if waits.is_empty() {
             let services =
                 self.outages.iter().map(|(name, since_ms)| (format!("the service that `{name}` calls"), *since_ms));
-            waits.extend(services.chain(self.upkeep.values().cloned()).chain(self.in_background().map(since)));
+            waits.extend(services.chain(self.upkeep.values().next().cloned()).chain(self.in_background().map(since)));
         }
         waits
     }

@@ -255,7 +255,7 @@ impl StatusSnapshot {
     }
 }
 
-/// Work that follows a checkpoint.
+/// Work that follows a checkpoint. If several fail, the first is shown.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Upkeep {
     Upload,
