@@ -116,7 +116,7 @@ impl<'g, K: Key, V: Send + 'static> EventStream<'g, (K, V)> {
     ) -> (ByKey<'g, K, V>, Wiring, Downstream) {
         let EventStream { records, origins, in_silence, trail, is_punctual, .. } = self;
         let mut downstream = Downstream { origins, in_silence, trail, scope: records.scope.clone(), lates };
-        let wiring = Wiring::add(&records.graph, &mut downstream, holds, is_punctual);
+        let wiring = Wiring::attach(&records.graph, &mut downstream, holds, is_punctual);
         let keyed = records.map(|(time_ms, (key, value))| (key, (time_ms, value))).in_scope(downstream.scope.clone());
         if let Some(combine) = combine {
             let (node, noted, label) = (keyed.node(), wiring.noted.clone(), wiring.lates.operator.clone());
@@ -171,7 +171,7 @@ struct Wiring {
 
 impl Wiring {
     /// Adds the operator's tables to the graph, and the operator to the origins and the trail of `downstream`.
-    fn add(graph: &Graph<'_>, downstream: &mut Downstream, holds: Holds, is_punctual: bool) -> Self {
+    fn attach(graph: &Graph<'_>, downstream: &mut Downstream, holds: Holds, is_punctual: bool) -> Self {
         let Downstream { origins, in_silence, trail, scope, lates } = downstream;
         let name = &*lates.operator;
         let (ends, noted) = add_tables(graph, name);
