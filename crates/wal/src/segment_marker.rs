@@ -12,6 +12,8 @@ use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
+use millpond_connector::doubt::{Doubt, Doubts};
+
 use crate::directory::{self, Role};
 use crate::error::Error;
 use crate::format::{SYNCED_END_BYTES, decode_synced_end, encode_synced_end};
@@ -28,13 +30,14 @@ pub(crate) struct SegmentMarker {
     synced: bool,
     /// Stays open while the marker is renamed.
     file: Option<Arc<dyn FileHandle>>,
-    has_warned: bool,
+    doubts: Doubts,
 }
 
 impl SegmentMarker {
     /// Returns the marker as found on disk. Opening a log syncs its directory.
     pub(crate) fn found(fs: Arc<dyn FileSystem>, directory: &Path, files: &[(u64, Role)]) -> Self {
-        Self { fs, directory: directory.to_owned(), marked: marked(files), synced: true, file: None, has_warned: false }
+        let (directory, doubts) = (directory.to_owned(), Doubts::here());
+        Self { fs, directory, marked: marked(files), synced: true, file: None, doubts }
     }
 
     /// Durably moves the marker to a segment, unless it is already there or later.
@@ -58,13 +61,11 @@ impl SegmentMarker {
         Ok(())
     }
 
-    /// Records that the marked segment is synced up to `end`. A failure is only logged, because the frames are durable.
+    /// Records that the marked segment is synced up to `end`. A failure is only a doubt, because the frames are durable.
     pub(crate) fn note_synced(&mut self, end: Position) {
-        if let Err(error) = self.write(end)
-            && !std::mem::replace(&mut self.has_warned, true)
-        {
-            let directory = self.directory.display();
-            tracing::warn!(%directory, %error, "cannot note the end of the log, so damage to its last write may pass for a torn end");
+        if let Err(error) = self.write(end) {
+            let detail = format!("cannot note the end of the log in {}: {error}", self.directory.display());
+            self.doubts.note(Doubt::UNNOTED_LOG_END, 1, detail);
         }
     }
 

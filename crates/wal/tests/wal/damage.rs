@@ -6,8 +6,9 @@ use std::sync::Arc;
 use crate::common::{
     DIRECTORY, cut, expected, flip, open, open_error, open_on, payload, payloads, segment_path, small, ten_frames,
 };
+use millpond_connector::doubt::{Doubt, Doubts};
 use millpond_wal::fs::FileSystem;
-use millpond_wal::fs::fault::{FaultFileSystem, Keep};
+use millpond_wal::fs::fault::{Call, EIO, Effect, FaultFileSystem, Keep};
 use millpond_wal::{ErrorKind, Log, LogOptions, OnCorruption, scan};
 
 #[test]
@@ -85,6 +86,20 @@ fn a_damaged_marker_proves_nothing() {
         flip(&fs, &segment_path(1).with_extension("log.newest"), offset);
         assert_eq!(payloads(&open(&fs).unwrap().1), expected(10));
     }
+}
+
+#[test]
+fn doubt_unnoted_log_end() {
+    let (fs, doubts) = (FaultFileSystem::new(), Doubts::default());
+    let (log, _) = doubts.run(|| Ok(open(&fs).unwrap())).unwrap();
+    log.append(1, b"noted").unwrap();
+    for _ in 0..2 {
+        // The first write is that of the frame.
+        fs.fail(Call::Write, 2, Effect::Fail(EIO));
+        log.append(1, b"durable").unwrap();
+    }
+    let raised = Vec::from_iter(doubts.raised().iter().map(|raised| (raised.doubt, raised.count)));
+    assert_eq!(raised, [(Doubt::UNNOTED_LOG_END, 2)]);
 }
 
 #[test]

@@ -125,6 +125,9 @@ doubts! {
     TRUNCATED_LOG "truncated_log": Shown,
         "The newest file of the log was cut short, so acknowledged records are lost.",
         both: "Send them again, or restore a backup.";
+    UNNOTED_LOG_END "unnoted_log_end": Shown,
+        "The disk fails to note where the log ends, so damage to its last write could pass for a torn one.",
+        both: "Check the disk.";
     SHORT_ROW "short_row": FailsRecord,
         "`Trees` scores a row that has fewer values than the model has features, as if the last ones were missing.",
         rust: "Make the row with `row`, or pass NaN for each missing value.";
