@@ -59,6 +59,21 @@ fn hidden_files() {
 }
 
 #[test]
+fn a_data_set_has_hidden_files_too() {
+    let outputs = three_ways(Doubt::HIDDEN_FILES, "text_file", 1, |way| {
+        let app = App::new();
+        ["_1.txt", "2.txt", "_SUCCESS"].into_iter().for_each(|name| app.write(name, name));
+        let context = app.builder(way).open(|graph| {
+            let lines = BatchContext::new().text_file(app.path("in/*"))?.collect()?;
+            graph.source("in", batches(&[&lines[..]])).sink("out", FileSink::text(app.path("out")));
+            Ok(())
+        });
+        app.finish(&context?.start()?, 1)
+    });
+    assert_eq!(outputs, ("2.txt\n".into(), None));
+}
+
+#[test]
 fn lone_carriage_return() {
     let run = |way, text| copied(way, &[("a", text)], Some(true));
     let outputs = three_ways(Doubt::LONE_CARRIAGE_RETURN, "in", 1, |way| run(way, "a\rb\r\nc\n"));

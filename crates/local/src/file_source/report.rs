@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use millpond_connector::doubt::{Doubt, Doubts};
-use millpond_connector::error::{Error, ErrorKind};
+use millpond_connector::error::{Error, ErrorKind, Result};
 use millpond_connector::remedy::SKIP_LOST_FILE;
 use millpond_connector::source::{PassedOver, SourceEvents};
 
@@ -63,12 +63,12 @@ impl Report {
     }
 
     /// Reports a name that hides what may be data. Call it before [`pass_over`](Self::pass_over).
-    pub(super) fn hidden(&mut self, path: &Path) {
+    pub(super) fn hidden(&mut self, path: &Path) -> Result<()> {
         if !self.notes.contains_key(path) {
-            let detail = format!("{} is not read, because its name begins with `_`", self.name(path));
-            self.doubts.note(Doubt::HIDDEN_FILES, 1, detail);
+            doubt_hidden(&self.doubts, &self.root.join(path))?;
         }
         self.pass_over(path, Concern::Hint, "its name begins with `_`");
+        Ok(())
     }
 
     /// Reports a decision that is probably what the user wants.
@@ -132,6 +132,11 @@ impl Report {
     fn name(&self, path: &Path) -> String {
         self.root.join(path).components().as_path().display().to_string()
     }
+}
+
+pub(super) fn doubt_hidden(doubts: &Doubts, path: &Path) -> Result<()> {
+    let path = path.components().as_path().display();
+    doubts.raise(Doubt::HIDDEN_FILES, 1, format_args!("{path} is not read, because its name begins with `_`"))
 }
 
 /// Error for a file whose records are still needed. `path` is its full path.

@@ -295,6 +295,7 @@ impl Running {
 
     fn update(&mut self, look: Look) -> Result<()> {
         let (now_ms, is_first) = (self.clock.now_ms(), self.listed.is_none());
+        look.listing.underscored.iter().try_for_each(|path| self.report.hidden(path))?;
         self.report_listing(&look);
         self.place.local.iter().for_each(|files| self.arrivals.update(files, &look.listing.directories));
         let head = &mut self.ledger.head;
@@ -337,7 +338,6 @@ impl Running {
 
     fn report_listing(&mut self, Look { listing, home, .. }: &Look) {
         let concern = if listing.files.is_empty() && self.listed.is_none() { Concern::Warning } else { Concern::Hint };
-        listing.underscored.iter().for_each(|path| self.report.hidden(path));
         for (path, reason) in &listing.ignored {
             let is_hidden = path.iter().any(crate::local_files::is_hidden);
             self.report.pass_over(path, if is_hidden { Concern::Hint } else { concern }, reason);

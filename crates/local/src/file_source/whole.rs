@@ -8,13 +8,15 @@ use super::cut::{Cut, Limits};
 use super::partition::Reading;
 use super::place::Place;
 use super::plan::Part;
+use super::report::doubt_hidden;
 use super::take::split;
 use super::text::{Parked, Text, unreadable};
 use crate::formats::{Compression, DecodePiece, Encoding, Format, Framing};
 use crate::local_files::{LocalFiles, stored};
 use millpond_connector::Result;
 use millpond_connector::batch::{BatchContent, BatchInput, BatchSource};
-use millpond_connector::files::StoredFile;
+use millpond_connector::doubt::Doubts;
+use millpond_connector::files::{FileStore, StoredFile};
 use millpond_connector::source::{OnMalformed, SourcePartition, Utf8};
 use millpond_wal::durable::content_hash;
 use millpond_wal::durable::input_failed;
@@ -111,7 +113,11 @@ fn is_saved_part(path: &Path) -> bool {
 
 /// Finds the files in path order, and the store that they are in.
 fn find(path: &Path) -> Result<(LocalFiles, Vec<StoredFile>)> {
-    let visible = |files: &LocalFiles| files.walk(&mut |_| Ok(true), true)?.complete();
+    let visible = |files: &LocalFiles| {
+        let (listing, doubts) = (files.walk(&mut |_| Ok(true), true)?, Doubts::here().at("text_file"));
+        listing.underscored.iter().try_for_each(|path| doubt_hidden(&doubts, &files.root().join(path)))?;
+        listing.complete()
+    };
     let (store, mut files) = match std::fs::metadata(path) {
         Ok(metadata) if metadata.is_dir() => {
             let store = LocalFiles::directory(path);

@@ -8,9 +8,9 @@ doubts! {
     EXISTING_FILES "existing_files": SafeDefault("reads them"),
         "A file source skips the files that exist at its first start.",
         both: "Set `existing_files` before the first start.";
-    HIDDEN_FILES "hidden_files": Shown,
+    HIDDEN_FILES "hidden_files": Stops,
         "A wildcard skips a name that begins with `_`.",
-        both: "Rename the file, or begin the pattern with an underscore.";
+        both: "Rename the file, or begin the pattern with an underscore. If it is not input, begin its name with a dot.";
     LONE_CARRIAGE_RETURN "lone_carriage_return": SafeDefault("keeps the line whole, in a new `FileSource`"),
         "A lone CR splits a line in a file whose other lines end with LF.",
         rust: "With `Encoding::BINARY`, only LF ends a line of text.",
