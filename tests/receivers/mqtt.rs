@@ -1,6 +1,7 @@
 //! MQTT messages from a real Mosquitto, published with its own client.
 
 use std::process::Command;
+use std::time::Duration;
 
 use millpond::Doubt;
 use millpond::receivers::MqttSource;
@@ -101,6 +102,19 @@ fn other_topics_bring_neither_former_topics_nor_known_retained_messages() {
     broker.publish("old", &["old"; 50]).unwrap();
     broker.publish("new", &["last"]).unwrap();
     copy.finish(start(), &["first", "a", "new", "last"]);
+}
+
+#[test]
+fn a_message_that_follows_a_start_with_new_topics_is_read() {
+    let (broker, copy) = (MosquittoBroker::start().unwrap(), Copy::new());
+    let link = Link::to(broker.port()).unwrap();
+    for topics in [&["a"][..], &["a", "b"]] {
+        link.interrupt(Duration::from_millis(500));
+        let source = MqttSource::subscribe(format!("mqtt://127.0.0.1:{}", link.port()), "pond", topics.iter().copied());
+        let (running, newest) = (copy.start(source.utf8()), topics[topics.len() - 1]);
+        broker.publish(newest, &[newest]).unwrap();
+        copy.finish(running, topics);
+    }
 }
 
 #[test]

@@ -260,6 +260,12 @@ impl<T> ReceiverHandle<T> {
         }
     }
 
+    /// Says that the other system keeps new records for this receiver from now on. For connectors.
+    #[doc(hidden)]
+    pub fn report_subscribed(&self) {
+        self.lifecycle.subscribed();
+    }
+
     /// Returns the doubts of the source. Pass a refusal to [`fail`](Self::fail).
     #[doc(hidden)]
     pub fn doubts(&self) -> &Doubts {

@@ -4,7 +4,7 @@
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError};
 use std::thread;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use super::block::IntakeContext;
 use super::{Receiver, ReceiverHandle};
@@ -38,6 +38,8 @@ struct State {
     stop: bool,
     /// Whether `on_start` was called, but not yet `on_stop`.
     active: bool,
+    /// Whether the other system keeps new records for the receiver.
+    is_subscribed: bool,
     ended: bool,
 }
 
@@ -85,16 +87,24 @@ impl Lifecycle {
 
     /// Waits until the receiver has ended. Returns false if the time limit is reached.
     pub(crate) fn wait_for_end(&self, limit: Duration) -> bool {
-        let began = Instant::now();
-        let mut state = self.lock();
-        while !state.ended {
-            let left = limit.saturating_sub(began.elapsed());
-            if left.is_zero() {
-                return false;
-            }
-            state = self.changed.wait_timeout(state, left).unwrap_or_else(PoisonError::into_inner).0;
-        }
-        true
+        self.wait_for(limit, |state| state.ended)
+    }
+
+    pub(crate) fn subscribed(&self) {
+        self.lock().is_subscribed = true;
+        self.changed.notify_all();
+    }
+
+    /// Also ends when the first attempt has failed, which the receiver has reported.
+    pub(crate) fn wait_for_subscription(&self, limit: Duration) {
+        self.wait_for(limit, |state| {
+            state.is_subscribed || state.stop || state.restart.is_some() || state.incarnation > 1
+        });
+    }
+
+    fn wait_for(&self, limit: Duration, is_done: fn(&State) -> bool) -> bool {
+        let waited = self.changed.wait_timeout_while(self.lock(), limit, |state| !is_done(state));
+        is_done(&waited.unwrap_or_else(PoisonError::into_inner).0)
     }
 
     fn begin(&self) -> u64 {

@@ -285,6 +285,12 @@ impl<R: Receiver, T> ReceiverSource<R, T> {
         self.limit(|limits| limits.is_loaded = Some(flag))
     }
 
+    /// Makes a start wait until the receiver calls `report_subscribed` or fails, or for `limit`. For connectors.
+    #[doc(hidden)]
+    pub fn awaits_subscription(self, limit: Duration) -> Self {
+        self.limit(|limits| limits.subscription_wait = limit)
+    }
+
     /// Changes the receiver. Only valid before the start.
     pub(super) fn change_receiver(mut self, change: impl FnOnce(&mut R)) -> Self {
         if let Some(receiver) = &mut self.receiver {
@@ -399,7 +405,9 @@ impl<R: Receiver, T> ReceiverSource<R, T> {
             let (intake, lifecycle) = (Arc::clone(&intake), Arc::clone(&lifecycle));
             ReceiverHandle::new(intake, lifecycle, incarnation, encoder, restart_delay, of_outside.clone())
         };
-        lifecycle::spawn(receiver, Arc::clone(&self.lifecycle), outside, handle)
+        lifecycle::spawn(receiver, Arc::clone(&self.lifecycle), outside, handle)?;
+        self.lifecycle.wait_for_subscription(self.limits.subscription_wait);
+        Ok(())
     }
 
     /// Changes a limit. The source has not started, so its intake can be recreated.

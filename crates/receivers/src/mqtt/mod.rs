@@ -82,6 +82,7 @@ impl MqttSource {
         let identity = format!("{} {}", self.client_id, self.topics.join(" "));
         ReceiverSource::raw(MqttReceiver { options: self, access: Arc::default(), thread: None })
             .of_kind("mqtt")
+            .awaits_subscription(session::SUBSCRIBE_LIMIT)
             .identity(identity)
     }
 

@@ -17,6 +17,8 @@ use crate::policy::{self, Access, GROUP_BYTES, Handle, retry};
 const LOOK: Duration = Duration::from_millis(100);
 /// Maximum number of messages that are stored together.
 const GROUP_MESSAGES: usize = 1000;
+/// Maximum time for which a start waits for new subscriptions, because the broker keeps nothing without them.
+pub(super) const SUBSCRIBE_LIMIT: Duration = Duration::from_secs(10);
 /// Maximum time at a stop until the acknowledgements are sent.
 const ACKNOWLEDGE_LIMIT: Duration = Duration::from_secs(2);
 /// Name of a position that exists while the session may lack subscriptions. Any attempt to connect can create an empty
@@ -30,6 +32,9 @@ const LOST: &[u8] = b"lost";
 pub(super) fn run(source: &MqttSource, options: MqttOptions, access: &mut Access, handle: &Handle) -> Result<()> {
     let known = String::from_utf8_lossy(&handle.last_position().unwrap_or_default()).into_owned();
     let mut known: Vec<&str> = known.split_terminator('\n').collect();
+    if known == source.topics {
+        handle.report_subscribed();
+    }
     let doubt = handle.partition(DOUBT);
     let former_doubt = doubt.last_position();
     if former_doubt.is_none() {
@@ -149,6 +154,7 @@ impl<'a> Session<'a> {
         }
         access.granted();
         self.handle.store_batch_with_position(&[], self.source.topics.join("\n").as_bytes())?;
+        self.handle.report_subscribed();
         // Otherwise the next connection asks again.
         if is_reliable { self.handle.partition(DOUBT).forget_position() } else { Ok(()) }
     }
