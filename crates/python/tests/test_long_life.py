@@ -634,6 +634,29 @@ def test_a_state_that_fails_in_every_batch_stays_until_the_advised_order_drops_i
     assert total_after(1) == "1"
 
 
+def test_a_state_that_fails_in_every_batch_holds_up_no_other_key_and_a_value_mends_it(tmp_path):
+    def update(values, total):
+        assert values or total != 13, "unlucky"
+        return sum(values) + (total or 0)
+
+    def run(*pairs, results):
+        app, channel, amounts = application("unlucky", batch_interval=0.05)
+        amounts.update_state_by_key("it", update).sink("out", mp.FileSink("out"))
+        app.dead_letters(1).sink("dead", mp.FileSink("dead", format="json"))
+        running = app.start()
+        for pair, result in zip(pairs, results, strict=True):
+            channel.push_blocking(pair)
+            processed(running)
+            assert result in lines_in(tmp_path / "out")
+        running.stop()
+
+    run(("ada", 13), ("bob", 1), results=["ada\t13", "bob\t1"])
+    # Downtime, whose batches are computed together.
+    time.sleep(1)
+    run(("bob", 1), ("ada", 1), results=["bob\t2", "ada\t14"])
+    assert {(dead["key"], dead["value"]) for dead in map(json.loads, lines_in(tmp_path / "dead"))} == {('"ada"', "13")}
+
+
 def test_a_record_without_a_key_for_a_compacted_topic_is_a_dead_letter(tmp_path, brokers):
     create(brokers, topic := f"t{uuid.uuid4().hex}", settings={"cleanup.policy": "compact"})
 

@@ -399,7 +399,7 @@ impl<K: Key, V: Send + 'static, S: Value, O> UpdateRdd<K, V, S, O> {
         let mut made = Vec::new();
         if let Some(update) = &self.f.others {
             let touched = |slot: Slot| groups.of_slot.get(slot.index()).is_some_and(|&group| group != 0);
-            let mut due = self.batch.due.begin(&self.batch.env, partition)?;
+            let mut due = self.batch.due.begin_recurring(&self.batch.env, partition)?;
             state.visit_all(|visited| {
                 if visited.slot().is_some_and(touched) {
                     return Ok(());

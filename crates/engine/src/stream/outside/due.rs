@@ -43,6 +43,7 @@ struct Screening {
     calls: DueCalls,
     strand: Strand,
     is_hidden: bool,
+    recurs: bool,
     skipped: Vec<u64>,
     probe: Option<Arc<Probe>>,
     limit: u64,
@@ -65,15 +66,28 @@ impl DueCalls {
     }
 
     pub(in crate::stream) fn begin(&self, env: &RddEnv, partition: usize) -> Result<Due> {
+        self.screen(env, partition, false)
+    }
+
+    /// For calls that each key gets in every batch. One that is skipped stays so for the rest of its plan, which can have thousands of batches.
+    pub(in crate::stream) fn begin_recurring(&self, env: &RddEnv, partition: usize) -> Result<Due> {
+        self.screen(env, partition, true)
+    }
+
+    fn screen(&self, env: &RddEnv, partition: usize, recurs: bool) -> Result<Due> {
         let (skipped, occasion) = (self.outside.skipped(&self.part)?, self.outside.occasion());
         let probe = occasion.probe.clone().filter(|_| occasion.probed.as_deref() == Some(&self.part));
         let probe = probe.or_else(|| occasion.idle.iter().any(|idle| **idle == *self.part).then(Arc::default));
         let screening = (probe.is_some() || !skipped.is_empty()).then(|| {
             let strand = (self.part.to_string(), env.batch, partition);
+            let applies = |Skipped { strand: (_, time, of), .. }: &&Skipped| {
+                *of == partition && (*time == env.batch || recurs && *time < env.batch)
+            };
             Box::new(Screening {
                 calls: self.clone(),
                 is_hidden: env.executor.reports.hides(&self.operator),
-                skipped: skipped.iter().filter(|one| one.strand == strand).map(|one| one.index).collect(),
+                recurs,
+                skipped: skipped.iter().filter(applies).map(|one| one.index).collect(),
                 limit: probe.as_ref().map_or(u64::MAX, |probe| probe.limits.get(&strand).copied().unwrap_or(0)),
                 strand,
                 probe,
@@ -102,7 +116,7 @@ impl Due {
 impl Screening {
     #[cold]
     fn admits(&mut self, what: &str, key: &[u8], time_ms: u64, value: &dyn Fn() -> Json) -> bool {
-        let hash = xxh3_64_with_seed(key, time_ms);
+        let hash = xxh3_64_with_seed(key, if self.recurs { 0 } else { time_ms });
         let index = hash.wrapping_add(*self.counts.entry(hash).and_modify(|count| *count += 1).or_default());
         self.next += 1;
         if self.skipped.contains(&index) {
