@@ -43,6 +43,15 @@ def count(stream: Any) -> None:
     stream.count().sink("out", mp.FileSink("out"))
 
 
+def multiply(lines: Any) -> Any:
+    return lines.flat_map(lambda line: (line + str(n) for n in range(2000)))
+
+
+def read_twice(stream: Any) -> None:
+    count(stream)
+    stream.map(len).reduce(max).sink("longest", mp.FileSink("longest"))
+
+
 def join(lines: Any) -> None:
     by_digit = lines.key_by(lambda line: line[0])
     count(by_digit.join(by_digit))
@@ -54,7 +63,9 @@ def table(sink: Any) -> Callable[[Any], None]:
 
 # The number of lines, their length, and the program.
 SHAPES: dict[str, tuple[int, int, Callable[[Any], None]]] = {
-    "flat_map": (2000, 100, lambda lines: count(lines.flat_map(lambda line: (line + str(n) for n in range(2000))))),
+    "flat_map": (2000, 100, lambda lines: count(multiply(lines))),
+    "readers": (2000, 100, lambda lines: read_twice(multiply(lines))),
+    "grouped": (2000, 100, lambda lines: count(multiply(lines).key_by(lambda line: line[-2:]).group_by_key())),
     "join": (8000, 100, join),
     "answers": (10_000, 32, lambda lines: count(lines.map_async("answers", str, large_answer))),
     "window": (300_000, 1000, lambda lines: count(lines.window("all", 600, 10))),

@@ -529,6 +529,27 @@ def test_the_results_of_a_generator_are_passed_on_in_pieces_and_files_roll(tmp_p
     assert len(list(tmp_path.glob("out/batch-*/*"))) == 1
 
 
+COLLECTING = {
+    "two readers": lambda texts: texts.filter(lambda text: text < "3").union(texts.filter(lambda text: text >= "3")),
+    "groups": lambda texts: texts.key_by(len).group_by_key().flat_map(lambda group: group[1]),
+    "distinct keys": lambda texts: texts.count_by_value(),
+}
+
+
+@pytest.mark.parametrize("kind", COLLECTING)
+def test_records_that_a_batch_collects_stay_within_its_memory_from_the_first_one(tmp_path, kind):
+    (tmp_path / "in").mkdir()
+    (tmp_path / "in/lines").write_text("".join(f"{number}\n" for number in range(300)))
+    app = mp.StreamingContext("life", directory="pond", batch_interval=0.1, memory_bytes=64 << 20)
+    lines = app.source("in", mp.FileSource("in", existing_files=True))
+    texts = lines.flat_map(lambda line: (f"{line}-{number}" for number in range(400)))
+    COLLECTING[kind](texts).count().sink("out", mp.FileSink("out"))
+    with app.start():
+        until("all records", lambda: sum(map(int, lines_in(tmp_path / "out"))) == 120_000)
+    # A tenth of the memory, at 128 bytes each.
+    assert max(map(int, lines_in(tmp_path / "out"))) < 52_500
+
+
 def test_large_checkpoints_of_delta_become_rarer_and_keep_their_tombstones(tmp_path):
     log = tmp_path / "table/_delta_log"
 

@@ -24,6 +24,8 @@ pub(crate) struct Reported {
     pub(crate) event_times: Vec<EventTime>,
     /// Size of the largest output of a task.
     pub(crate) output_bytes: u64,
+    /// Estimated size of the records that tasks have collected in memory, in the last batch of a plan.
+    pub(crate) kept_bytes: u64,
     /// Number of attempts after a failed one.
     pub(crate) retries: u64,
     /// Number of attempts started while a slow first one ran.
@@ -123,6 +125,11 @@ impl TaskReports {
         std::mem::take(&mut self.lock())
     }
 
+    /// Notes that the next batch of a plan begins.
+    pub(crate) fn drop_kept(&self) {
+        self.lock().kept_bytes = 0;
+    }
+
     pub(super) fn retried(&self) {
         self.lock().retries += 1;
     }
@@ -155,6 +162,7 @@ pub(super) struct TaskReport {
     unmatched: Vec<(Arc<str>, u64)>,
     malformed: Vec<Malformed>,
     event_time: Option<EventTime>,
+    pub(super) kept_bytes: u64,
     since: Instant,
 }
 
@@ -167,6 +175,7 @@ impl TaskReport {
             unmatched: Vec::new(),
             malformed: Vec::new(),
             event_time: None,
+            kept_bytes: 0,
             since: Instant::now(),
         }
     }
@@ -204,6 +213,7 @@ impl TaskReport {
             self.records.into_iter().for_each(|(operator, records)| add(&mut all.records, &operator, records));
             self.unmatched.into_iter().for_each(|(operator, records)| add(&mut all.unmatched, &operator, records));
             all.malformed.extend(self.malformed);
+            all.kept_bytes += self.kept_bytes;
             if let Some(event_time) = self.event_time {
                 // All tasks of an operator have the same watermark.
                 match all.event_times.iter_mut().find(|known| known.operator == event_time.operator) {

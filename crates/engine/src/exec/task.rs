@@ -22,6 +22,9 @@ pub(crate) trait Effect {
     fn undo(self: Box<Self>);
 }
 
+/// What a record that owns other memory is assumed to own. Not every type of records can be measured.
+const OWNED_BYTES: usize = 128;
+
 /// One attempt of a task, on the thread that runs it.
 pub(crate) struct Task {
     pub(crate) batch: BatchTime,
@@ -110,6 +113,17 @@ impl Task {
         self.enter(operator);
         if let Some(report) = &mut *self.report.borrow_mut() {
             report.received(operator, records as u64);
+        }
+    }
+
+    /// Reports records that are collected in memory, so that later batches can take less input.
+    pub(crate) fn keeps<T>(&self, records: usize) {
+        self.keeps_bytes(records * (size_of::<T>() + if std::mem::needs_drop::<T>() { OWNED_BYTES } else { 0 }));
+    }
+
+    fn keeps_bytes(&self, bytes: usize) {
+        if let Some(report) = &mut *self.report.borrow_mut() {
+            report.kept_bytes += bytes as u64;
         }
     }
 

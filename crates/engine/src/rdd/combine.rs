@@ -3,6 +3,7 @@
 use millpond_state::hash;
 use millpond_state::{KeyBytes, KeyIndex};
 
+use crate::exec::Task;
 use millpond_connector::codec::KeyCodec;
 use millpond_connector::controls::seeded;
 
@@ -82,6 +83,10 @@ impl<K, C> CombineTable<K, C> {
             }
         }
         block.fold(std::slice::from_mut(self), &|new| new, merge);
+    }
+
+    pub(crate) fn report(&self, task: &Task) {
+        task.keeps::<(K, Entry<C>)>(self.keys.len());
     }
 
     /// Returns keys and combined values, in the order in which the keys first occurred.

@@ -3,6 +3,7 @@
 use millpond_connector::codec::KeyCodec;
 use millpond_connector::rules::Rules;
 use millpond_state::hash;
+use std::any::TypeId;
 use std::sync::Arc;
 
 use serde::Serialize;
@@ -64,6 +65,7 @@ pub(crate) fn shuffle<K: Key, V: Send + 'static>(
             }
             Ok(())
         })?;
+        task.keeps::<Keyed<K, V>>(Bucket::total(&buckets));
         Ok(buckets)
     })
 }
@@ -123,6 +125,10 @@ impl<'b, K: Key, V: Send + 'static> Rdd<'b, (K, V)> {
             let codec = of_state.unwrap_or_else(key_codec::<K>);
             parent.op.compute(m, task, &mut |chunk| {
                 task.enter_with(&inner, chunk.len());
+                // Groups hold every value.
+                if TypeId::of::<C>() == TypeId::of::<Vec<V>>() {
+                    task.keeps::<V>(chunk.len());
+                }
                 for record in chunk {
                     check_key(&codec, &record.0, &mut checked)?;
                     let partition = |hash| partition_of[usize::from(hash::shard_of(hash, shards))];
@@ -132,6 +138,9 @@ impl<'b, K: Key, V: Send + 'static> Rdd<'b, (K, V)> {
                 Ok(())
             })?;
             block.fold(&mut tables, &create, &add);
+            for table in &tables {
+                table.report(task);
+            }
             Ok(tables)
         });
         Rdd::new(env, Combined { exchange, label: label.clone(), merge })

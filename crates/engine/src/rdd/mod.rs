@@ -300,6 +300,7 @@ impl<'b, T: Send + 'static> Rdd<'b, T> {
     pub(crate) fn chunks(&self, partition: usize, task: &Task) -> Result<Vec<Vec<T>>> {
         let mut chunks = Vec::new();
         self.op.compute(partition, task, &mut |chunk| {
+            task.keeps::<T>(chunk.len());
             chunks.push(chunk);
             Ok(())
         })?;

@@ -363,6 +363,7 @@ where
             Ok(())
         })?;
         task.enter_with(&self.label, all.len());
+        task.keeps::<A>(all.len());
         in_chunks((self.f)(all)?, out)
     }
 }

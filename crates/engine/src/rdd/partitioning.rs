@@ -73,6 +73,7 @@ impl<'b, T: Send + 'static> Rdd<'b, T> {
                 }
                 Ok(())
             })?;
+            task.keeps::<T>(Bucket::total(&buckets));
             Ok(buckets)
         });
         Rdd::new(env, Redistributed { exchange })

@@ -9,6 +9,8 @@ use std::time::Duration;
 const TIME: Duration = Duration::from_secs(2);
 /// The speed that is assumed until one is measured, in records per second.
 const FIRST_SPEED: f64 = 250.0;
+/// What a record is assumed to become in memory until that is measured.
+const FIRST_BYTES: u64 = 256 << 10;
 
 pub(crate) struct Capacity {
     time: Duration,
@@ -19,11 +21,14 @@ pub(crate) struct Capacity {
 
 impl Capacity {
     /// An earlier process has committed a batch of `proven` records. `round` look-ups take as long as one.
-    pub(crate) fn new(interval: Duration, proven: u64, round: Option<u64>) -> Self {
+    /// A batch may hold `bytes`.
+    pub(crate) fn new(interval: Duration, proven: u64, round: Option<u64>, bytes: u64) -> Self {
         let time = TIME.max(interval);
         let first = round.unwrap_or((FIRST_SPEED * time.as_secs_f64()) as u64);
         let cost = Cost { records: round.unwrap_or(first.max(proven)), first, least: 1, fixed: 0.0, other: None };
-        Capacity { time, computing: Cost { least: round.unwrap_or(1), ..cost }, writing: cost, memory: cost }
+        let fitting = (bytes / FIRST_BYTES).clamp(2, first.max(2));
+        let memory = Cost { records: fitting.max(proven), first: fitting, ..cost };
+        Capacity { time, computing: Cost { least: round.unwrap_or(1), ..cost }, writing: cost, memory }
     }
 
     pub(crate) fn records(&self) -> u64 {
@@ -40,7 +45,7 @@ impl Capacity {
         self.writing.measure(records, took.as_secs_f64(), self.time.as_secs_f64());
     }
 
-    /// Notes how many bytes of answers and output a batch has held at once.
+    /// Notes how many bytes of answers, records or output a batch has held at once.
     pub(crate) fn held(&mut self, records: u64, bytes: u64, allowed: u64) {
         self.memory.measure(records, bytes as f64, allowed as f64);
     }
@@ -91,7 +96,7 @@ mod tests {
 
     /// Returns the durations in seconds of the batches of an endless backlog.
     fn backlog(fixed: f64, per_record: f64) -> Vec<f64> {
-        let mut capacity = Capacity::new(Duration::from_secs(1), 0, None);
+        let mut capacity = Capacity::new(Duration::from_secs(1), 0, None, 1 << 30);
         let batch = |_| {
             let records = capacity.records();
             let took = fixed + per_record * records as f64;
@@ -120,8 +125,16 @@ mod tests {
     }
 
     #[test]
+    fn little_memory_makes_the_first_batch_small_but_not_the_second() {
+        let mut capacity = Capacity::new(Duration::from_secs(1), 0, None, 10 << 20);
+        assert_eq!(capacity.records(), 40);
+        capacity.held(40, 4000, 10 << 20);
+        assert_eq!(capacity.records(), 500);
+    }
+
+    #[test]
     fn the_scarcest_of_time_sinks_and_memory_decides() {
-        let mut capacity = Capacity::new(Duration::from_secs(1), 0, None);
+        let mut capacity = Capacity::new(Duration::from_secs(1), 0, None, 1 << 30);
         capacity.computed(500, Duration::from_millis(1), Duration::ZERO);
         capacity.written(500, Duration::from_secs(4));
         assert_eq!(capacity.records(), 250);

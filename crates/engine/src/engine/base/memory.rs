@@ -89,6 +89,11 @@ impl Parts {
             write_buffer: percent(1).clamp(64 << 10, 16 << 20),
         }
     }
+
+    /// Returns what a batch may hold of answers, of output, or of records between its operators.
+    pub(crate) fn batch(&self) -> u64 {
+        self.input / 2
+    }
 }
 
 /// Returns the memory of the machine, or the limit of the container if that is lower.

@@ -182,11 +182,8 @@ impl Driver {
                             .get(&batch)
                             .map_or_else(|| self.journal.plans.answers(batch).bytes(), |new| new.bytes());
                         capacity.computed(largest_input(plan), took, allowed);
-                        capacity.held(
-                            largest_input(plan),
-                            answers.max(reported.output_bytes),
-                            self.settings.limits.input / 2,
-                        );
+                        let held = answers.max(reported.output_bytes).max(reported.kept_bytes);
+                        capacity.held(largest_input(plan), held, self.settings.limits.batch());
                     }
                 }
                 if self.ends_replay(batch) {

@@ -126,6 +126,7 @@ impl Inputs {
         let holds = Holds::new(std::mem::take(&mut parts.tables), settings, parts.doubts.clone());
         let in_flight = parts.in_flight.iter().copied().min();
         let max_open = parts.after_commit.iter().filter_map(|part| Some(part.open_calls()?.limit as u64)).min();
+        let proven = saved_records.min(PROVEN_RECORDS);
         Inputs {
             positions: newest_positions(&sources, plans, manifest),
             budgets: holds.budgets(sources.len(), settings.limits.input),
@@ -144,7 +145,7 @@ impl Inputs {
             },
             pace: Pace::new(settings.batch_interval, saved_records, plans.iter().map(BatchPlan::records).max())
                 .with_calls(in_flight, max_open),
-            capacity: Some(Capacity::new(settings.batch_interval, saved_records.min(PROVEN_RECORDS), in_flight)),
+            capacity: Some(Capacity::new(settings.batch_interval, proven, in_flight, settings.limits.batch())),
             has_rates: settings.backpressure.is_some(),
             at_work: AtWork::default(),
             align_ms: settings.align_ms,

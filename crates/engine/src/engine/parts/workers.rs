@@ -330,6 +330,7 @@ impl BatchRunner {
         listener_clock: Option<(ListenerClock, BatchTime)>,
     ) -> Result<()> {
         self.executor.is_missed.store(elapsed_ms.is_none(), Ordering::Relaxed);
+        self.executor.reports.drop_kept();
         let run = BatchRun::new(Arc::new(self.env(batch)), inputs, elapsed_ms);
         let run_all = |parts: &[Box<dyn Output>]| {
             parts.iter().try_for_each(|part| {
