@@ -12,6 +12,11 @@ pub fn lines(text: impl Display) -> String {
     escape(&text.to_string(), &['\n', '\t'])
 }
 
+/// Returns only the first line of a text. The further ones of an error may quote a record.
+pub fn first_line(text: impl Display) -> String {
+    text.to_string().lines().take(1).collect()
+}
+
 fn escape(text: &str, kept: &[char]) -> String {
     let mut escaped = String::with_capacity(text.len());
     for letter in text.chars() {

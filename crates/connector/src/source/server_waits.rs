@@ -7,6 +7,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
 use std::time::{Duration, Instant};
 
 use crate::error::{Error, Result};
+use crate::printable::first_line;
 
 thread_local! {
     static HERE: RefCell<Option<ServerWaits>> = const { RefCell::new(None) };
@@ -68,12 +69,7 @@ pub fn for_server<R>(wait: impl FnOnce() -> R) -> R {
 
 /// Notes why a call waits, if it repeats its attempts by itself.
 pub fn tries_again(error: &Error) {
-    HERE.with_borrow(|here| here.iter().for_each(|waits| *waits.reason() = first_line(error)));
-}
-
-/// Further lines may quote a record.
-fn first_line(error: &Error) -> Option<String> {
-    error.to_string().lines().next().map(Into::into)
+    HERE.with_borrow(|here| here.iter().for_each(|waits| *waits.reason() = Some(first_line(error))));
 }
 
 /// The calls that one thread of a connector makes while batches go on.
@@ -101,7 +97,7 @@ impl Background {
     pub fn call<R>(&self, call: impl FnOnce() -> Result<R>) -> Result<R> {
         let since = lock(&self.open).get_or_insert_with(|| (Instant::now(), None)).0;
         let outcome = call();
-        *lock(&self.open) = outcome.as_ref().err().map(|error| (since, first_line(error)));
+        *lock(&self.open) = outcome.as_ref().err().map(|error| (since, Some(first_line(error))));
         outcome
     }
 

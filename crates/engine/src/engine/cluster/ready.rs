@@ -93,7 +93,7 @@ impl RunningCluster {
     ) {
         loop {
             // The reason becomes part of a sentence.
-            let outcome = attempt(self).map_err(|error| error.to_string().lines().take(1).collect::<String>());
+            let outcome = attempt(self).map_err(millpond_connector::printable::first_line);
             let before = self.0.update(|state| note(state).replace(outcome.clone()));
             let Err(error) = outcome else { return };
             if before.is_none() {

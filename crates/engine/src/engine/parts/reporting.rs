@@ -14,6 +14,7 @@ use crate::listen::{Bus, CheckpointInfo, RecoveryInfo};
 use crate::metrics::{Gauges, OperatorState};
 use millpond_connector::error::{Error, ErrorKind};
 use millpond_connector::log::BatchPlan;
+use millpond_connector::printable;
 use millpond_connector::source::without_record;
 use millpond_connector::time::BatchTime;
 
@@ -36,7 +37,7 @@ pub(crate) struct Reporting {
 
 /// Returns the first line of an error, because the others may quote a record.
 fn headline(error: &str) -> String {
-    without_record(error).lines().take(1).collect()
+    printable::first_line(without_record(error))
 }
 
 impl Reporting {
@@ -155,11 +156,11 @@ impl Reporting {
 
     /// Reports that a function or a decoder has said "later".
     pub(crate) fn postponed(&mut self, batch: BatchTime, error: Error, now_ms: u64) {
-        tracing::warn!(error = %millpond_connector::printable::lines(&error), "a batch waits, and is computed again after a pause");
+        tracing::warn!(error = %printable::lines(&error), "a batch waits, and is computed again after a pause");
         self.status.update(|shown| {
             let since_ms = shown.postponed.as_ref().map_or(now_ms, |(_, (_, since_ms))| *since_ms);
             // The cause and further lines may quote a record.
-            shown.postponed = Some((batch, (error.message().lines().take(1).collect(), since_ms)));
+            shown.postponed = Some((batch, (printable::first_line(error.message()), since_ms)));
         });
         self.failed(error);
     }
