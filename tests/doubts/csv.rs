@@ -73,11 +73,8 @@ fn undoubted(outcome: Outcome) -> String {
 #[test]
 fn guessed_decimal_mark() {
     let amounts = |way, csv| read::<(u32, f64)>(way, csv, "id\tamount\n1\t1.250\n2\t980\n");
-    let (guessed, prevented) = three_ways(Doubt::GUESSED_DECIMAL_MARK, "in", 1, |way| {
-        amounts(way, Csv::new()).or_else(|error| Ok((Vec::new(), error.to_string())))
-    });
-    assert_eq!(guessed, "1.25\n980\n");
-    assert!(format!("{prevented:?}").contains("Set `decimal_mark`"), "{prevented:?}");
+    let outputs = three_ways(Doubt::GUESSED_DECIMAL_MARK, "in", 1, |way| amounts(way, Csv::new()));
+    assert_eq!(outputs, ("1.25\n980\n".into(), None));
     assert_eq!(undoubted(amounts(Way::With, Csv::new().decimal_mark(DecimalMark::Comma))), "1250\n980\n");
     let clear = read::<(u32, f64)>(Way::With, Csv::new(), "id\tamount\n1\t0.125\n2\t1.5\n");
     assert_eq!(undoubted(clear), "0.125\n1.5\n");

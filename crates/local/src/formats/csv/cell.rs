@@ -101,7 +101,12 @@ impl<'a> Cell<'a> {
             (Some(mark), _) => mark == DecimalMark::Point,
             (None, b',') => true,
             (None, b';') => false,
-            (None, _) => !matches!(self.text.trim().as_bytes(), [.., b'.', _, _, _]) || self.guesses_point(),
+            (None, _) => {
+                if matches!(self.text.trim().as_bytes(), [.., b'.', _, _, _]) {
+                    self.doubt_point();
+                }
+                true
+            }
         };
         if self.text.bytes().all(|byte| byte.is_ascii_digit() || byte == b'-' || (has_point && byte == b'.')) {
             return Ok(Cow::Borrowed(self.text));
@@ -123,14 +128,11 @@ impl<'a> Cell<'a> {
     }
 
     /// Programs and spreadsheets both write tabs, so `1.250` has two readings there.
-    fn guesses_point(self) -> bool {
-        if self.number_with_marks(false).is_ok() || self.number_with_marks(true).is_err() {
-            return true;
+    fn doubt_point(self) {
+        if self.number_with_marks(false).is_err() && self.number_with_marks(true).is_ok() {
+            let detail = format!("a point before three digits in column `{}` counts as a decimal mark", self.column.name);
+            Doubts::here().note(Doubt::GUESSED_DECIMAL_MARK, 1, detail);
         }
-        let guesses = !Doubt::GUESSED_DECIMAL_MARK.is_prevented();
-        let detail = format!("a point before three digits in column `{}` counts as a decimal mark", self.column.name);
-        Doubts::here().note(Doubt::GUESSED_DECIMAL_MARK, guesses.into(), detail);
-        guesses
     }
 
     /// `prefers_point` decides `1.250` if no mark is set.
