@@ -190,8 +190,9 @@ fn paced_watermark() {
 
 #[test]
 fn time_unit() {
-    for time in [ZERO_MS / 1000, ZERO_MS * 1000] {
-        three_ways(Doubt::TIME_UNIT, "time", 2, |way| counted(&App::new(), way, 1, &[time, time]));
+    let (now, long_ago) = (ZERO_MS / 1000, ZERO_MS / 1000 - 15 * 365 * 86_400);
+    for times in [[now, now], [ZERO_MS * 1000; 2], [0, now], [long_ago; 2]] {
+        three_ways(Doubt::TIME_UNIT, "time", 2, |way| counted(&App::new(), way, 1, &times));
     }
 }
 

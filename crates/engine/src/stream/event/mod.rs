@@ -191,10 +191,10 @@ struct TimedRdd<T, F> {
 
 /// Returns the other unit in which a time would be recent. The clock of a test, near 1970, says nothing.
 pub(super) fn other_unit(time: u64, batch_ms: u64) -> Option<&'static str> {
-    const TEN_YEARS_MS: u64 = 10 * 365 * 86_400_000;
+    const RECENT_MS: u64 = 20 * 365 * 86_400_000;
     let units =
         [("seconds", time.saturating_mul(1000)), ("microseconds", time / 1000), ("nanoseconds", time / 1_000_000)];
-    let is_recent = |time_ms: u64| time_ms.abs_diff(batch_ms) < TEN_YEARS_MS;
+    let is_recent = |time_ms: u64| time_ms.abs_diff(batch_ms) < RECENT_MS;
     units.into_iter().find(|(_, ms)| is_recent(*ms) && !is_recent(time) && !is_recent(0)).map(|(unit, _)| unit)
 }
 
@@ -221,7 +221,9 @@ impl<T: Send + 'static, F: Fn(&T) -> u64 + Send + Sync> Compute<(u64, T)> for Ti
                 (time_ms, record)
             });
             let timed = Vec::from_iter(timed);
-            for (time_ms, _) in timed.iter().take_while(|_| !self.knows_unit.load(Ordering::Relaxed)) {
+            let unknown = timed.iter().take_while(|_| !self.knows_unit.load(Ordering::Relaxed));
+            // Zero is the same in every unit.
+            for (time_ms, _) in unknown.filter(|(time_ms, _)| *time_ms > 0) {
                 unit = other_unit(*time_ms, batch_ms);
                 self.knows_unit.fetch_or(unit.is_none(), Ordering::Relaxed);
             }
