@@ -153,6 +153,19 @@ fn late_records() {
 }
 
 #[test]
+fn late_records_that_no_output_reads_are_dropped_all_the_same() {
+    three_ways(Doubt::LATE_RECORDS, "first", 1, |way| {
+        App::new().run(way, 2, |graph, out| {
+            let times = graph.source("in", batches(&[&[ZERO_MS + 5000], &[ZERO_MS]]));
+            let times = times.event_time("time", |time| *time, Watermarks::ascending().stand_still());
+            let (punctual, late) = times.drop_duplicates_within("first", |time| *time, seconds(1)).split_late();
+            drop(late.map(|late: millpond::event::Late<(u64, u64)>| late.time_ms));
+            punctual.into_stream().sink("out", out);
+        })
+    });
+}
+
+#[test]
 fn only_the_first_operator_over_event_time_needs_a_place_for_late_records() {
     let outcome = App::new().run(Way::With, 1, |graph, out| {
         let times = graph.source("in", batches(&[&[ZERO_MS, ZERO_MS]])).event_time(

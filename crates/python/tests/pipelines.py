@@ -31,6 +31,13 @@ def collect(stream, name="out"):
     stream.sink(name, mp.FileSink(name))
 
 
+def in_time(events, name="late"):
+    """Gives the late records of an operator an output, and returns its results."""
+    results, late = events.split_late()
+    collect(late, name)
+    return results
+
+
 def outputs(operator, *batches, others=None):
     """Returns the sorted output of each batch. With `others`, the operator gets a second stream of these batches."""
 

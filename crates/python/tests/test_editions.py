@@ -7,7 +7,7 @@ import pytest
 from conftest import lines_in, put, until
 from millpond import _millpond
 from millpond.errors import _without_steps
-from pipelines import collect, source
+from pipelines import collect, in_time, source
 from test_connectors import create
 from test_doubts import Guarded, counted, refusal
 
@@ -137,7 +137,7 @@ def test_the_edition_reads_existing_files_and_escapes_text(tmp_path):
 def test_event_time_stands_still_under_the_edition(pond, edition, windows):
     def build(app):
         events = source(app).event_time("time", lambda pair: pair[1], out_of_orderness=0, idle_after=1)
-        collect(events.tumbling(1).count("counts").split_late()[0])
+        collect(in_time(events.tumbling(1).count("counts")))
 
     assert len(pond(build, edition=edition).feed("in", [("a", 1_798_192_800_000)]).tick(6).output("out")) == windows
 

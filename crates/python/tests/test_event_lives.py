@@ -3,7 +3,7 @@
 import millpond as mp
 import pytest
 from millpond.testing import Pond
-from pipelines import collect, source
+from pipelines import collect, in_time, source
 from test_doubts import counted
 from test_table_lives import MINUTE, NOON, compared, prices, timed
 
@@ -35,8 +35,8 @@ BEFORE = {
 @pytest.mark.parametrize("before", BEFORE)
 def test_cancelled_lateness(before):
     def build(app):
-        passed = BEFORE[before](app, timed(app, "sales", 5)).split_late()[0]
-        collect(passed.tumbling(120).allowed_lateness(60).count("counts").split_late()[0])
+        passed = in_time(BEFORE[before](app, timed(app, "sales", 5)), "late-before")
+        collect(in_time(passed.tumbling(120).allowed_lateness(60).count("counts")))
 
     for edition, doubts in (1, ["cancelled_lateness"]), (2, []):
         with Pond(build, edition=edition) as pond:

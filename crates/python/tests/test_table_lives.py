@@ -11,7 +11,7 @@ import duckdb
 import millpond as mp
 import pytest
 from millpond.testing import Pond, compare_schedules
-from pipelines import collect, source
+from pipelines import collect, in_time, source
 from test_doubts import counted, doubted, refusal
 
 NOON, MINUTE = 1_780_315_200_000, 60_000
@@ -272,7 +272,7 @@ def test_table_without_time():
         lambda app: source(app).fold_state("sums", 0, max).shuffle("on").count_distinct_by_key("after"),
         lambda app: prices(app).updates().reduce_state("after", mp.sum),
         lambda app: (
-            timed(app, "in").tumbling(60).allowed_lateness(9).count("minutes").split_late()[0].tumbling(3600).count("after")
+            in_time(timed(app, "in").tumbling(60).allowed_lateness(9).count("minutes")).tumbling(3600).count("after")
         ),
     ],
 )
@@ -311,7 +311,7 @@ def test_tables_rank_running_counts_and_sum_revised_windows():
         views = timed(app, "views")
         counts = views.into_stream().reduce_state("counts", mp.count).to_table("rows")
         collect(counts.group_by(lambda page, count: ("all", (count, page))).top("top", 2).updates())
-        minutes = views.tumbling(60).allowed_lateness(120).reduce("sums", mp.sum).split_late()[0].to_table("minutes")
+        minutes = in_time(views.tumbling(60).allowed_lateness(120).reduce("sums", mp.sum)).to_table("minutes")
         minutes.group_by(lambda key, cents: (key[0], cents)).sum("hours").mirror("copy", mp.PostgresSink("host=unused", "hours"))
 
     views = [(NOON, "a", 100), (NOON + MINUTE, "b", 5), (NOON + 1, "a", 1), (NOON + 2 * MINUTE, None, 0)]

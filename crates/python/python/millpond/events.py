@@ -64,7 +64,7 @@ def edits_of(pair: tuple[Any, Any]) -> list[tuple[Any, Any]]:
 class EventStream(Calling, Generic[T]):
     """A stream whose records have a time: see `DStream.event_time`. It can have several readers.
 
-    Operators drop late records, count them and warn, unless `split_late` follows them.
+    Operators drop late records, which is a doubt, unless an output reads them from `split_late`.
     """
 
     def _of(self, node: Node) -> EventStream[Any]:

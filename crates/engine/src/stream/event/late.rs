@@ -1,6 +1,6 @@
 //! Records that came after their last window had closed.
 
-use std::sync::{Arc, Mutex, OnceLock, PoisonError};
+use std::sync::{Arc, Mutex, OnceLock, PoisonError, Weak};
 
 use serde::{Deserialize, Serialize};
 
@@ -23,7 +23,8 @@ pub struct Late<T> {
 
 /// Where a window leaves its late records, if the program reads them.
 pub(super) struct Lates {
-    memo: OnceLock<usize>,
+    /// Their memo, and a token that their stream owns.
+    split: OnceLock<(usize, Weak<()>)>,
     pub(super) operator: Arc<str>,
     /// The state that `schema` means, if that is not the operator's own.
     pub(super) values: OnceLock<Arc<dyn AnyOperator>>,
@@ -48,7 +49,7 @@ impl<T: Send + 'static> LateRecords<T> {
 impl Lates {
     pub(super) fn of<T>(operator: &str) -> Arc<Self> {
         Arc::new(Lates {
-            memo: OnceLock::new(),
+            split: OnceLock::new(),
             operator: operator.into(),
             values: OnceLock::new(),
             records: std::any::type_name::<T>(),
@@ -57,12 +58,12 @@ impl Lates {
 
     /// Returns whether the program reads the late records, so that none is dropped.
     pub(super) fn are_split(&self) -> bool {
-        self.memo.get().is_some()
+        self.split.get().is_some_and(|(_, token)| token.strong_count() > 0)
     }
 
     /// Returns where the late records of this batch go; `None` if nobody reads them.
     pub(super) fn of_batch<T: Send + 'static>(&self, run: &BatchRun) -> Result<Option<Arc<LateRecords<T>>>> {
-        self.memo.get().map(|memo| run.once(*memo, || Ok(LateRecords::new(run.env.partitions)))).transpose()
+        self.split.get().map(|(memo, _)| run.once(*memo, || Ok(LateRecords::new(run.env.partitions)))).transpose()
     }
 }
 
@@ -89,7 +90,7 @@ impl<T: Clone + Send + 'static> Compute<Late<T>> for LateRdd<T> {
 
 impl<'g, T: Send + 'static> EventStream<'g, T> {
     /// Splits off the records that came too late for every window. Each record is counted in its windows or is here, exactly once.
-    /// Without this, late records are dropped and counted.
+    /// Unless an output reads that stream, late records are dropped and counted.
     ///
     /// `R` is the type of the records that the operator received. Must be called directly on what a window, a join,
     /// [`in_time_order`](EventStream::in_time_order), [`map_with_state`](EventStream::map_with_state) or
@@ -105,7 +106,7 @@ impl<'g, T: Send + 'static> EventStream<'g, T> {
     /// ```
     pub fn split_late<R: Clone + Send + 'static>(self) -> (EventStream<'g, T>, DStream<'g, Late<R>>) {
         let (graph, label) = (self.records.graph.clone(), self.records.label.clone());
-        let memo = graph.next_memo();
+        let (memo, token) = (graph.next_memo(), Arc::new(()));
         let problem = match &self.lates {
             None => Some(
                 "it has to be called directly on the result of a window, a join or another operator with state"
@@ -114,9 +115,11 @@ impl<'g, T: Send + 'static> EventStream<'g, T> {
             Some(lates) if lates.records != std::any::type_name::<R>() => {
                 Some(format!("its records are {}, not {}", lates.records, std::any::type_name::<R>()))
             }
-            Some(lates) => lates.memo.set(memo).err().map(|_| "they are split off already".to_owned()),
+            Some(lates) => {
+                lates.split.set((memo, Arc::downgrade(&token))).err().map(|_| "they are split off already".to_owned())
+            }
         };
-        self.lates.iter().for_each(|lates| graph.with_parts(|parts| parts.outlets.splits(&lates.operator)));
+        self.lates.iter().for_each(|lates| graph.with_parts(|parts| parts.outlets.splits(&lates.operator, &token)));
         if let Some(problem) = problem {
             graph.fail(format!("split_late() of `{label}`: {problem}"));
         }
@@ -129,6 +132,7 @@ impl<'g, T: Send + 'static> EventStream<'g, T> {
             Ok(Rdd::kept(run.env.clone(), of_results(run)?))
         });
         let late = DStream::new(graph, format!("{label}.late").into(), upstream, move |run| {
+            let _owned = &token;
             let stages = AnyRdd::kept(run.env.clone(), read(run)?).op.dependencies();
             let late = run.once(memo, || Ok(LateRecords::<R>::new(run.env.partitions)))?;
             Ok(Rdd::new(run.env.clone(), LateRdd { stages, late }))

@@ -130,7 +130,8 @@ impl<'a> Cell<'a> {
     /// Programs and spreadsheets both write tabs, so `1.250` has two readings there.
     fn doubt_point(self) {
         if self.number_with_marks(false).is_err() && self.number_with_marks(true).is_ok() {
-            let detail = format!("a point before three digits in column `{}` counts as a decimal mark", self.column.name);
+            let detail =
+                format!("a point before three digits in column `{}` counts as a decimal mark", self.column.name);
             Doubts::here().note(Doubt::GUESSED_DECIMAL_MARK, 1, detail);
         }
     }

@@ -55,7 +55,7 @@ doubts! {
         python: "Pass `with_removals=True` to `update_active_by_key`.";
     LATE_RECORDS "late_records": NeedsOutlet,
         "An operator over event time drops records that the watermark has passed.",
-        both: "Keep them with `split_late`. A watermark that waits longer has fewer.";
+        both: "Keep them with `split_late`, and give its stream an output. A watermark that waits longer has fewer.";
     PACED_WATERMARK "paced_watermark": SafeDefault("stands still"),
         "Silence advances the watermark, so records after a pause can be late.",
         rust: "Choose `stand_still()` or `keep_pace()`.",
