@@ -142,6 +142,23 @@ fn missing_tombstone() {
 }
 
 #[test]
+fn filtered_results() {
+    let run = |way, filters_results| {
+        App::new().run(way, 2, |graph, out| {
+            let amounts = graph.source("in", batches(&[&[(0_u8, 5_i64)], &[(0, -5)]])).filter(|(_, cents)| *cents != 0);
+            let sums = amounts.fold_state("sums", 0, |sum, cents| sum + cents);
+            let positive = match filters_results {
+                true => sums.filter(|(_, sum)| *sum > 0).into_table("positive"),
+                false => sums.into_table("all").filter("positive", |_, sum| *sum > 0),
+            };
+            positive.updates().map(|(_, sum)| format!("{sum:?}")).sink("out", out);
+        })
+    };
+    assert_eq!(three_ways(Doubt::FILTERED_RESULTS, "positive", 1, |way| run(way, true)).0, "Some(5)\n");
+    assert_eq!(run(Way::With, false).unwrap(), (Vec::new(), "Some(5)\nNone\n".into()));
+}
+
+#[test]
 fn late_records() {
     let (output, _) = three_ways(Doubt::LATE_RECORDS, "counts", 2, |way| {
         App::new().run(way, 2, |graph, out| {

@@ -284,6 +284,10 @@ def test_overlapping_windows():
     doubted_at_the_start("overlapping_windows", "all", lambda app: collect(source(app).window("w", 3, 1).running_count("all")))
 
 
+def test_filtered_results():
+    doubted_at_the_start("filtered_results", "b", lambda app: source(app).reduce_state("sums", mp.sum).filter(all).to_table("b"))
+
+
 def test_unordered_changes():
     doubted_at_the_start(
         "unordered_changes", "b", lambda app: prices(app).differences().map(lambda pair: pair[::-1]).to_table("b")

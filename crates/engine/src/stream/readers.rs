@@ -19,6 +19,8 @@ pub(super) struct Replacements {
     of_views: Vec<(Arc<str>, String)>,
     /// The tables whose input may have got new keys.
     pub(super) rekeyed: Vec<String>,
+    /// The tables behind a filter, each with the stream before it.
+    pub(super) filtered: Vec<(String, Arc<str>)>,
 }
 
 impl GraphParts {
@@ -82,6 +84,14 @@ impl GraphParts {
             if accumulates(name) {
                 let detail = format!("`{name}` counts each result of `{stream}`, although it replaces an earlier one");
                 Doubts::here().at(name.clone()).note(Doubt::REPLACED_RESULTS, 1, detail);
+            }
+        }
+        for (name, stream) in &self.replacements.filtered {
+            if self.replacements.streams.iter().any(|known| Arc::ptr_eq(known, stream))
+                && self.fingerprint.join_of(name).is_none()
+            {
+                let detail = format!("`{name}` keeps a result of `{stream}` if the filter leaves the next one out");
+                Doubts::here().at(&**name).note(Doubt::FILTERED_RESULTS, 1, detail);
             }
         }
         for stream in self.fills.iter().map(|fill| &fill.stream) {

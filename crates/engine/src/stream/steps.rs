@@ -29,7 +29,12 @@ impl Graph<'_> {
         for kind in kinds.iter().map(String::as_str).chain(is_named.then_some("")) {
             lineage.steps = xxh3_64_with_seed(kind.as_bytes(), lineage.steps);
         }
+        // Python adds the revision to a kind.
+        if kinds.iter().any(|kind| kind.split(' ').next() == Some("filter")) {
+            lineage.filtered.clone_from(names);
+        }
         if is_named {
+            lineage.filtered.clear();
             self.note_steps(label, lineage);
         }
     }

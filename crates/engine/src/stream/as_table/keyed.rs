@@ -51,6 +51,8 @@ impl<'g, C: KeyedChange<Key: Key, Row: Value>> DStream<'g, C> {
                     .at(parts.sources[number].name().clone())
                     .rule_out(millpond_connector::Doubt::OMITTED_VALUE);
             }
+            let filtered = self.lineage.filtered.iter().map(|stream| (name.to_owned(), stream.clone()));
+            parts.replacements.filtered.extend(filtered);
             parts.replacements.rekeyed.extend((self.scope != Scope::WholeKeys).then(|| name.to_owned()));
         });
         let edits = self.try_map(|change| {

@@ -36,6 +36,8 @@ pub(crate) struct Lineage {
     pub(crate) keys: Option<Arc<KeyType>>,
     /// All records come from these shuffles, through operators without state. So the stream can be computed in rounds.
     pub(crate) is_divisible: bool,
+    /// The named streams of which a filter has left records out.
+    pub(crate) filtered: Vec<Arc<str>>,
     /// The shuffles on each way from a source, or from an operator that repeats its results in later batches.
     ways: BTreeMap<Arc<str>, BTreeSet<Vec<usize>>>,
 }
@@ -57,6 +59,7 @@ impl Lineage {
         self.has(other.content);
         self.nearest.extend(other.nearest);
         self.sources.extend(other.sources);
+        self.filtered.extend(other.filtered);
         self.repeats = self.repeats.or(other.repeats);
         self.hops = self.hops.max(other.hops);
         self.steps = self.steps.wrapping_add(other.steps);

@@ -28,6 +28,9 @@ doubts! {
     OVERLAPPING_WINDOWS "overlapping_windows": RefusesStart,
         "An operator or a view accumulates the records of a `window` that is longer than its slide, so each counts several times.",
         both: "Give it the stream before the window. For a result of each window, use a reduction or a query of batches.";
+    FILTERED_RESULTS "filtered_results": RefusesStart,
+        "Results that replace each other pass a `filter` before a table, which keeps the last row that has passed.",
+        both: "Make the table first, and use its `filter`.";
     UNORDERED_CHANGES "unordered_changes": RefusesStart,
         "The changes of a table feed another one by hand, so a key that changes hands can lose its row.",
         both: "Use `key_by`, `filter` or `map` of the table.";
