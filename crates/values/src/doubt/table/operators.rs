@@ -27,7 +27,7 @@ doubts! {
         both: "Make them a table, and use its `group_by`.";
     OVERLAPPING_WINDOWS "overlapping_windows": RefusesStart,
         "An operator or a view accumulates the records of a `window` that is longer than its slide, so each counts several times.",
-        both: "Give it the stream before the window. For a result of each window, use a reduction or a query of batches.";
+        both: "Give it the stream before the window. For a result of each window, use a reduction or a query of batches. If repeats do no harm, as for a maximum, allow the doubt.";
     FILTERED_RESULTS "filtered_results": RefusesStart,
         "Results that replace each other pass a `filter` before a table, which keeps the last row that has passed.",
         both: "Make the table first, and use its `filter`.";
