@@ -11,7 +11,7 @@ doubts! {
         "A field keeps its default, because the Postgres table has no such column.",
         both: "Rename or remove the field. Unquoted names are lowercase, and generated columns are not captured.";
     ROUNDED_INTEGER "rounded_integer": Stops,
-        "A float rounds a large integer, in a field that is read or in a column of Postgres.",
+        "A float rounds a large integer, in a column of Postgres or in a field that is read from another format than JSON.",
         both: "Make the field or the column an integer or a decimal.";
     ROUNDED_JSON_NUMBER "rounded_json_number": Stops,
         "A number in a JSON column of Postgres has more digits than the `float` that it becomes.",
