@@ -3,6 +3,7 @@
 //! Every operator on a stream is an operator on each of its `Rdd`s. An operator consumes its input stream. To use a
 //! stream twice, clone it: its batches are still computed once (H14).
 
+mod any_source;
 mod as_table;
 mod cadence;
 mod checkpoint;
@@ -69,6 +70,7 @@ pub(crate) use state::{FORGOTTEN, is_by_partition, is_dispensable};
 pub use table::{Table, TableRow};
 pub use updates::{Updated, Updates, Values};
 
+pub(crate) use any_source::AnySource;
 pub(crate) use as_table::GROUPS;
 pub(crate) use cadence::{Cadence, NextDue};
 pub(crate) use delivery::label::unlabelled;
@@ -82,7 +84,7 @@ pub(crate) use output::{BatchOutputs, Output};
 pub(crate) use outside::{AfterCommit, Fetch, Occasion, OpenCalls, Outside, ToSkip};
 pub(crate) use run::BatchRun;
 pub(crate) use scope::Home;
-pub(crate) use source::{AnySource, Input, WITHHELD, Withheld};
+pub(crate) use source::{Input, WITHHELD, Withheld};
 pub(crate) use state::{AnyOperator, ENTRIES, Heritage, PAGES, Parent, ReadState, Readable, ScanStored, Share, TIMED};
 pub(crate) use table_load::{TableJoins, Waiting};
 pub(crate) use target::OutputTarget;
