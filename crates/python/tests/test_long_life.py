@@ -85,6 +85,29 @@ def test_committed_state_is_read_while_a_sink_is_away(is_served):
     assert store.records == [("a", 1), ("a", 2)]
 
 
+def test_pushes_during_an_outage_stay_in_the_batches_of_their_arrival(tmp_path):
+    (app, channel, beats), store = application(), Store()
+
+    def watch(device, beat, state):
+        return state.update(beat) if beat else f"{device} is offline"
+
+    beats.map_with_state("alive", watch, timeout=5).sink("alarms", mp.FileSink("alarms"))
+    beats.count().sink("out", mp.TransactionalSink(lambda: store))
+    with app.start() as running:
+        channel.push_blocking(("pump", 1))
+        processed(running)
+        store.is_away = True
+        # More batches than can be planned ahead, and then more than the timeout.
+        for _ in range(130):
+            channel.push_blocking(("pump", 1))
+            time.sleep(0.1)
+        store.is_away = False
+        channel.push_blocking(("pump", 1))
+        processed(running)
+        assert not lines_in(tmp_path / "alarms")
+    assert sum(store.records) == 132 and max(store.records) < 40
+
+
 def test_a_stop_ends_the_wait_for_a_sink():
     (app, _, words), store = application(console="127.0.0.1:0", graceful_stop_timeout=1), Store()
     words.sink("out", mp.TransactionalSink(lambda: store))

@@ -106,6 +106,10 @@ impl<S: Source + ?Sized> Source for Box<S> {
         (**self).is_idle(request, waker)
     }
 
+    fn follow_arrivals(&mut self, newest: BatchTime) -> Option<BatchTime> {
+        (**self).follow_arrivals(newest)
+    }
+
     fn can_hurry(&self) -> bool {
         (**self).can_hurry()
     }

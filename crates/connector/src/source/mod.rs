@@ -324,6 +324,13 @@ pub trait Source: Send + 'static {
         false
     }
 
+    /// Like [`pending_since`](Source::pending_since), for records that wait in this process. If the next plan is for a batch before
+    /// `newest`, it takes only what has arrived by its time.
+    #[doc(hidden)]
+    fn follow_arrivals(&mut self, _newest: BatchTime) -> Option<BatchTime> {
+        None
+    }
+
     /// Returns whether the source may be planned between two multiples of the interval, for the backlog of another one.
     #[doc(hidden)]
     fn can_hurry(&self) -> bool {

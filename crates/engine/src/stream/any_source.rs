@@ -50,6 +50,9 @@ pub(crate) trait AnySource: Send {
     fn pending_since(&mut self, _: &PlanRequest) -> Result<Option<BatchTime>> {
         Ok(None)
     }
+    fn follow_arrivals(&mut self, _newest: BatchTime) -> Result<Option<BatchTime>> {
+        Ok(None)
+    }
     /// Returns the planned records; `None` plans a batch without input.
     fn read(&mut self, plan: Option<&Plan>) -> Result<Input>;
     /// Passes on the planned records as they were read.

@@ -74,6 +74,7 @@ erased! {
     start(&mut Self, start: SourceStart) -> Result<()>;
     plan(&mut Self, request: &PlanRequest) -> Result<Plan>;
     pending_since(&mut Self, request: &PlanRequest) -> Result<Option<BatchTime>>;
+    follow_arrivals(&mut Self, newest: BatchTime) -> Option<BatchTime>;
     release(&mut Self, committed: BatchTime);
     stop_receiving(&mut Self, limit: Duration) -> Result<()>;
     stop(&mut Self);

@@ -158,6 +158,9 @@ impl AnySource for Guarded {
     fn pending_since(&mut self, request: &PlanRequest) -> Result<Option<BatchTime>> {
         self.call(Place::SourcePendingSince, |source| source.pending_since(request))
     }
+    fn follow_arrivals(&mut self, newest: BatchTime) -> Result<Option<BatchTime>> {
+        self.call(Place::SourcePendingSince, |source| Ok(source.follow_arrivals(newest)))
+    }
     fn read(&mut self, plan: Option<&Plan>) -> Result<Input> {
         let Some(plan) = plan else {
             return Ok(Arc::new(NoInput(if self.surveys { Surveyed::LeftOut } else { Surveyed::Never })));

@@ -65,7 +65,8 @@ impl Intake {
                 1 => positions::from_version_1(self.producers, &block.position)?,
                 _ => block.position,
             };
-            blocks.push((id, Waiting { records: block.records, bytes, position }));
+            let arrived = BatchTime::from_ms(start.clock.now_ms());
+            blocks.push((id, Waiting { records: block.records, bytes, position, arrived }));
         }
         let intake = Arc::downgrade(self);
         start.clock.on_change(Box::new(move || {

@@ -62,6 +62,10 @@ impl<R: Receiver, T: Send + 'static> Source for ReceiverSource<R, T> {
         Ok(self.intake.lock().pending_since())
     }
 
+    fn follow_arrivals(&mut self, newest: BatchTime) -> Option<BatchTime> {
+        self.intake.lock().follow_arrivals(newest)
+    }
+
     fn read(&mut self, plan: &Plan) -> Result<Vec<Arc<dyn SourcePartition<T>>>> {
         partition::read(&self.intake, &self.decoder, plan)
     }

@@ -287,7 +287,8 @@ impl State {
         }
         self.failing = None;
         self.sequences.are_logged(&block.producers);
-        self.track(id, Waiting { records: block.records, bytes, position }, Some(payload));
+        let arrived = BatchTime::from_ms(self.outside.as_ref().map_or(0, |outside| outside.clock.now_ms()));
+        self.track(id, Waiting { records: block.records, bytes, position, arrived }, Some(payload));
     }
 
     /// Lets a durable block wait for its batch.
@@ -427,6 +428,11 @@ impl State {
 
     pub(super) fn pending_since(&self) -> Option<BatchTime> {
         self.tracker.pending_since()
+    }
+
+    pub(super) fn follow_arrivals(&mut self, newest: BatchTime) -> Option<BatchTime> {
+        self.tracker.newest_due = newest;
+        self.tracker.oldest_arrival()
     }
 
     pub(super) fn waiting_records(&self) -> u64 {

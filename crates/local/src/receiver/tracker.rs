@@ -17,12 +17,14 @@ const PARTITION_BYTES: u64 = 256 << 10;
 const BATCH_BLOCKS: usize = 100_000;
 
 /// A durable block that no batch has taken.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Waiting {
     pub(crate) records: u64,
     pub(crate) bytes: u64,
     /// The encoded positions stored with the block; empty if there are none.
     pub(crate) position: Vec<u8>,
+    /// When this process has logged or found it.
+    pub(crate) arrived: BatchTime,
 }
 
 /// The waiting and the planned blocks, and the payloads received by this process.
@@ -41,7 +43,9 @@ pub(crate) struct Tracker {
     started: BatchTime,
     /// The newest block that waited at the first call of `is_loaded`.
     pub(super) load_end: Option<BlockId>,
-    /// The newest plan has left blocks behind.
+    /// If the next plan is for an earlier batch, it leaves out what has arrived after its time.
+    pub(super) newest_due: BatchTime,
+    /// The newest plan has left blocks of its time behind.
     pub(super) is_cut: bool,
 }
 
@@ -65,6 +69,11 @@ impl Tracker {
     /// Returns the earliest time while blocks of earlier processes wait, because they belong to the first missed batch (M4).
     pub(crate) fn pending_since(&self) -> Option<BatchTime> {
         (self.is_waiting() && self.waiting.keys().next() <= self.left_over.as_ref()).then(BatchTime::default)
+    }
+
+    /// Returns when the oldest block that a batch could take has arrived.
+    pub(crate) fn oldest_arrival(&self) -> Option<BatchTime> {
+        self.waiting.values().next().filter(|_| self.is_waiting()).map(|block| block.arrived)
     }
 
     /// Adds a durable block. `payload` is set if the block is in memory.
@@ -98,6 +107,8 @@ impl Tracker {
         let mut may_end = false;
         // What this process has received does not join the blocks that go to a missed batch.
         let last = self.pending_since().and(self.left_over).filter(|_| request.time <= self.started);
+        let is_missed = request.time < std::mem::take(&mut self.newest_due);
+        let is_due = |arrived: BatchTime| !is_missed || arrived <= request.time;
         while self.is_waiting()
             && request.max_records != Some(0)
             && let Some(first) = self.waiting.first_entry()
@@ -105,6 +116,9 @@ impl Tracker {
             let records = first.get().records;
             let full = request.max_records.is_some_and(|max| plan.records + records > max);
             if may_end && (full || last.is_some_and(|last| *first.key() > last) || plan.blocks.len() >= BATCH_BLOCKS) {
+                break;
+            }
+            if (may_end || plan.blocks.is_empty()) && !is_due(first.get().arrived) {
                 break;
             }
             let (id, block) = first.remove_entry();
@@ -121,7 +135,7 @@ impl Tracker {
             partition_bytes += block.bytes;
             self.positions.pass(&block.position)?;
         }
-        self.is_cut = self.is_waiting();
+        self.is_cut = self.oldest_arrival().is_some_and(is_due);
         plan.read = if partitions.is_empty() { Vec::new() } else { encode(&partitions) };
         plan.positions = self.positions.to_plan();
         self.planned.keep(request.time, &plan);
@@ -186,7 +200,8 @@ mod tests {
 
     fn add(tracker: &mut Tracker, numbers: std::ops::RangeInclusive<u8>) {
         for n in numbers {
-            let block = Waiting { records: 10, bytes: 100, position: positions::encode(&[(RECEIVER, &[n])]) };
+            let (position, arrived) = (positions::encode(&[(RECEIVER, &[n])]), BatchTime::from_ms(u64::from(n) * 500));
+            let block = Waiting { records: 10, bytes: 100, position, arrived };
             tracker.add(id(n), block, Some(vec![n; 100].into()));
         }
     }
@@ -229,10 +244,21 @@ mod tests {
     }
 
     #[test]
+    fn a_missed_batch_takes_what_has_arrived_by_its_time_and_the_newest_one_takes_all() {
+        let mut tracker = Tracker::default();
+        add(&mut tracker, 3..=9);
+        let taken = [1000, 2000, 3000].map(|time| {
+            tracker.newest_due = BatchTime::from_ms(3000);
+            (tracker.plan(&request(time)).unwrap().blocks.len(), tracker.is_cut)
+        });
+        assert_eq!(taken, [(0, false), (2, false), (5, false)]);
+    }
+
+    #[test]
     fn small_blocks_share_a_partition() {
         let mut tracker = Tracker::default();
         for n in 1..=5 {
-            let block = Waiting { records: u64::from(n), bytes: PARTITION_BYTES / 2, position: vec![] };
+            let block = Waiting { records: u64::from(n), bytes: PARTITION_BYTES / 2, ..Waiting::default() };
             tracker.add(id(n), block, None);
         }
         let plan = tracker.plan(&request(1000)).unwrap();
@@ -257,8 +283,12 @@ mod tests {
         let mut tracker = Tracker::default();
         assert_eq!(tracker.last_position(RECEIVER), None);
         add(&mut tracker, 1..=2);
-        let of_shard =
-            |position: &[u8]| Waiting { records: 1, bytes: 9, position: positions::encode(&[("shard", position)]) };
+        let of_shard = |position: &[u8]| Waiting {
+            records: 1,
+            bytes: 9,
+            position: positions::encode(&[("shard", position)]),
+            ..Waiting::default()
+        };
         tracker.add(id(3), of_shard(&[30]), None);
         let last = |tracker: &Tracker| [RECEIVER, "shard"].map(|partition| tracker.last_position(partition));
         assert_eq!(last(&tracker), [Some(vec![2]), Some(vec![30])]);

@@ -104,6 +104,7 @@ impl Opened {
             || clock.until(clock.now_ms()).is_none()
             || settings.max_missed_batches.is_some();
         let rhythm = if is_regular { Rhythm::default() } else { Rhythm::of(&parts.cadence) };
+        let goes_by_time = parts.needs_every_batch || !parts.cadence.schedules.is_empty();
         let reporter = mailbox.reporter("commits");
         let at_work = status.read().sink_at_work.clone();
         let outputs = Outputs::start(&mut parts, manifest, &introduced, &runtime, &settings, reporter, &at_work)?;
@@ -130,6 +131,7 @@ impl Opened {
             runtime.has_threads().then(|| Lookout::start(settings.application.clone(), status.clone())).transpose()?;
         let clock = BatchClock::new(runtime, clock);
         inputs.capacity.take_if(|_| clock.is_manual);
+        inputs.follows_arrivals = goes_by_time && !clock.is_manual;
         inputs.at_work = status.read().source_at_work.clone();
         let schedule = Schedule {
             zero: manifest.zero,

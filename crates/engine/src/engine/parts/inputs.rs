@@ -49,6 +49,8 @@ pub(crate) struct Inputs {
     begun: Option<UnloggedPlan>,
     batch_interval: Duration,
     pub(crate) missed: Missed,
+    /// Results depend on the batch of a record, so missed batches get what has arrived in their time.
+    pub(crate) follows_arrivals: bool,
     pub(crate) pace: Pace,
     /// `None` with a manual clock.
     pub(crate) capacity: Option<Capacity>,
@@ -146,6 +148,7 @@ impl Inputs {
             pace: Pace::new(settings.batch_interval, saved_records, plans.iter().map(BatchPlan::records).max())
                 .with_calls(in_flight, max_open),
             capacity: Some(Capacity::new(settings.batch_interval, proven, in_flight, settings.limits.batch())),
+            follows_arrivals: false,
             has_rates: settings.backpressure.is_some(),
             at_work: AtWork::default(),
             align_ms: settings.align_ms,

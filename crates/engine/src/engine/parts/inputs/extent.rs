@@ -4,6 +4,7 @@ use std::task::Waker;
 
 use super::{Inputs, PlanLimits};
 use crate::engine::base::missed::Extent;
+use crate::engine::base::pace::last_of;
 use millpond_connector::error::Result;
 use millpond_connector::source::{PlanRequest, Replay};
 use millpond_connector::time::BatchTime;
@@ -15,10 +16,10 @@ impl Inputs {
                 self.sources.iter().map(|source| limits.elapsed_ms == Some(0) && !source.can_hurry()).collect();
             return Ok(Extent { first: time, last: time, too_early });
         }
-        let mut due = Vec::with_capacity(self.sources.len());
+        let (mut due, mut arrivals) = (Vec::with_capacity(self.sources.len()), Vec::new());
         for (number, source) in self.sources.iter_mut().enumerate() {
             if self.holds.is_held(number) || self.is_full {
-                due.push(until);
+                due.push(Some(until));
                 continue;
             }
             let max_records = limits.observer.max_records(number);
@@ -27,9 +28,20 @@ impl Inputs {
             // With a rate limit, each missed batch takes its share of the pending records.
             let under_rate = max_records.is_some() && source.has_pending();
             let since = if under_rate { Ok(Some(time)) } else { source.pending_since(&request) };
+            let since = since.and_then(|since| {
+                if since.is_none() && self.follows_arrivals {
+                    arrivals.extend(source.follow_arrivals(until)?);
+                }
+                Ok(since)
+            });
             let since = since.map_err(|error| error.context(format!("source `{}`", source.name())))?;
-            due.push(self.missed.due(time, until, since.map(|since| since.max(self.woken))));
+            due.push(since.map(|since| self.missed.due(time, until, Some(since.max(self.woken)))));
         }
+        // Sources that know no time take part too, so that their tables are not behind the records that have arrived.
+        let interval_ms = self.missed.interval_ms;
+        let arrived = self.missed.due(time, until, arrivals.into_iter().min().map(|since| since.max(self.woken)));
+        let arrived = arrived.max(last_of(time, self.pace.gaining_batches(interval_ms), interval_ms, until));
+        let due = Vec::from_iter(due.into_iter().map(|due| due.unwrap_or(arrived)));
         // The changed state of all batches of a plan stays in memory until they are committed. If it might not fit, each
         // batch is planned separately.
         let limit = if limits.state_fits { self.pace.missed_batches() } else { 1 };
