@@ -91,6 +91,7 @@ pub(crate) fn judge(status: &Status, summary: &Summary) -> Verdict {
         .or_else(|| source_fails(status))
         .or_else(|| piles_up(status, summary))
         .or_else(|| backlog(status, summary))
+        .or_else(|| old_input(status, summary))
         .unwrap_or_else(|| load(status, summary))
 }
 
@@ -184,6 +185,16 @@ fn backlog(status: &Status, summary: &Summary) -> Option<Verdict> {
     Some(verdict(Level::Warning, "working off a backlog", sentence))
 }
 
+/// Input that waits although batches end in time, in a source that knows its age but not its size.
+fn old_input(status: &Status, summary: &Summary) -> Option<Verdict> {
+    let uncounted = status.partitions.iter().filter(|partition| partition.records_behind == Some(0));
+    let (age_ms, source) = uncounted.filter_map(|partition| Some((partition.behind_ms?, &partition.source))).max()?;
+    (summary.load < 1.0 && age_ms >= PILE_MS + BACKLOG_BATCHES * status.batch_interval_ms).then(|| {
+        let sentence = format!("Behind its input: the oldest that waits in `{source}` is {} old.", duration(age_ms));
+        verdict(Level::Warning, "behind its input", sentence)
+    })
+}
+
 fn load(status: &Status, summary: &Summary) -> Verdict {
     let percent = (summary.load * 100.0).round();
     let slowest = summary.slowest.as_ref().map(|slowest| (&slowest.name, (slowest.share * 100.0).round()));
@@ -209,7 +220,7 @@ fn load(status: &Status, summary: &Summary) -> Verdict {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::status::{Batch, Busy, Problem, Stage, Start, Wait};
+    use crate::status::{Batch, Busy, Partition, Problem, Stage, Start, Wait};
 
     /// An application with batches of 1 s that runs for a minute, and needs `busy_ms` for `counts` and `out`.
     fn running(busy_ms: [u64; 2]) -> Status {
@@ -299,6 +310,17 @@ mod tests {
         // The next batches take that many.
         status.batches.iter_mut().for_each(|batch| batch.records_behind = batch.records_behind.map(|n| n - 99_900));
         assert!(sentence(&status).starts_with("Keeping up, with little room"));
+    }
+
+    #[test]
+    fn files_that_wait_are_judged_by_their_age() {
+        let with_age = |age_ms| {
+            let (records_behind, behind_ms) = (Some(0), Some(age_ms));
+            let files = Partition { source: "lines".into(), records_behind, behind_ms, ..Partition::default() };
+            sentence(&Status { partitions: vec![files], ..running([300, 20]) })
+        };
+        assert!(with_age(2000).starts_with("Keeping up"));
+        assert!(with_age(17_000).starts_with("Behind its input: the oldest that waits in `lines` is 17"));
     }
 
     #[test]

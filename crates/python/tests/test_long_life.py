@@ -454,6 +454,25 @@ def test_refused_cards_do_not_fill_the_limit_of_open_calls(tmp_path):
         running.stop()
 
 
+def test_pushes_that_open_calls_hold_back_have_a_lag():
+    (app, channel, words), released = application(), threading.Event()
+
+    async def mail(_):
+        while not released.is_set():
+            await asyncio.sleep(0.01)
+
+    def lag(unit):
+        lines = [line for line in running.prometheus().splitlines() if line.startswith(f"millpond_lag_{unit}")]
+        return sum(float(line.split()[-1]) for line in lines)
+
+    words.call_after_commit("mail", mail, mp.Calls(max_open=1)).sink("out", mp.FileSink("out"))
+    with app.start() as running:
+        try:
+            until("a lag", lambda: channel.push_blocking("word") or (lag("records") > 0 and lag("seconds") > 1) or time.sleep(0.2))
+        finally:
+            released.set()
+
+
 def test_without_a_sink_the_failing_request_is_listed():
     def run(*texts):
         app = mp.StreamingContext(

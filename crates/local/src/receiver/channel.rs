@@ -25,7 +25,7 @@ use super::values::Values;
 use super::{logger, partition};
 use millpond_connector::error::Result;
 use millpond_connector::source::{
-    FedRecord, OnMalformed, Plan, PlanRequest, Prefetch, Replay, Source, SourcePartition, SourceStart,
+    FedRecord, OnMalformed, Plan, PlanRequest, Prefetch, Replay, Source, SourcePartition, SourceStart, SourceStatus,
 };
 use millpond_connector::time::BatchTime;
 
@@ -424,6 +424,10 @@ impl<T: Send + 'static> Source for ChannelSource<T> {
 
     fn has_pending(&self) -> bool {
         self.intake.has_pending()
+    }
+
+    fn status(&self) -> SourceStatus {
+        self.intake.lock().status()
     }
 
     fn stop(&mut self) {

@@ -242,11 +242,6 @@ impl Intake {
         self.lock().is_behind()
     }
 
-    /// Returns the number of records in the log that no batch has taken.
-    pub(crate) fn waiting_records(&self) -> u64 {
-        self.lock().waiting_records()
-    }
-
     /// Returns the last logged sequence number of a producer, even from an earlier process.
     pub(crate) fn last_number(&self, producer: &str) -> Option<u64> {
         self.check_process().ok()?;

@@ -111,13 +111,9 @@ impl<R: Receiver, T: Send + 'static> Source for ReceiverSource<R, T> {
     }
 
     fn status(&self) -> SourceStatus {
-        let (waiting_records, waiting_ms) = (self.intake.waiting_records(), self.lifecycle.behind_ms());
-        SourceStatus {
-            waiting_records,
-            waiting_ms,
-            lost_records: self.lifecycle.lost_records(),
-            ..SourceStatus::default()
-        }
+        let logged = self.intake.lock().status();
+        let waiting_ms = logged.waiting_ms.max(self.lifecycle.behind_ms());
+        SourceStatus { waiting_ms, lost_records: self.lifecycle.lost_records(), ..logged }
     }
 
     fn stop(&mut self) {

@@ -23,7 +23,7 @@ use super::ticket::{SharedResult, Ticket};
 use super::tracker::{Tracker, Waiting};
 use millpond_connector::doubt::Doubts;
 use millpond_connector::error::{Error, ErrorKind, Result};
-use millpond_connector::source::{BlockId, Plan, PlanRequest, SourceStart};
+use millpond_connector::source::{BlockId, Plan, PlanRequest, SourceStart, SourceStatus};
 use millpond_connector::time::BatchTime;
 
 /// Delay in milliseconds before retrying a block that the log rejected.
@@ -435,8 +435,10 @@ impl State {
         self.tracker.oldest_arrival()
     }
 
-    pub(super) fn waiting_records(&self) -> u64 {
-        self.tracker.waiting_records()
+    pub(super) fn status(&self) -> SourceStatus {
+        let waiting = self.outside.as_ref().zip(self.tracker.oldest_arrival());
+        let waiting_ms = waiting.map_or(0, |(outside, arrived)| outside.clock.now_ms().saturating_sub(arrived.as_ms()));
+        SourceStatus { waiting_records: self.tracker.waiting_records(), waiting_ms, ..SourceStatus::default() }
     }
 
     pub(super) fn payload(&self, block: BlockId) -> Option<Arc<[u8]>> {
