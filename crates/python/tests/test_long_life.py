@@ -720,6 +720,20 @@ def test_a_state_that_fails_in_every_batch_holds_up_no_other_key_and_a_value_men
     assert {(dead["key"], dead["value"]) for dead in map(json.loads, lines_in(tmp_path / "dead"))} == {('"ada"', "13")}
 
 
+def test_a_window_whose_inverse_function_fails_is_computed_without_it(tmp_path):
+    app, channel, factors = application()
+    products = factors.reduce_by_key_and_window("it", lambda a, b: a * b, 4, 0.5, inverse=lambda a, b: a // b)
+    products.sink("out", mp.FileSink("out"))
+    app.dead_letters().sink("dead", mp.FileSink("dead", format="json"))
+    with app.start() as running:
+        channel.push_blocking(("key", 0))
+        until("two slides", lambda: len(lines_in(tmp_path / "out")) > 1)
+        channel.push_blocking(("key", 7))
+        until("the product without 0", lambda: "key\t7" in lines_in(tmp_path / "out") or running.await_termination(0))
+    [dead] = lines_in(tmp_path / "dead")
+    assert "inverse function" in dead and "key\t7" in lines_in(tmp_path / "out")
+
+
 def test_a_record_without_a_key_for_a_compacted_topic_is_a_dead_letter(tmp_path, brokers):
     create(brokers, topic := f"t{uuid.uuid4().hex}", settings={"cleanup.policy": "compact"})
 

@@ -50,6 +50,7 @@ where
     });
 
     const HAS_ROWS_OF_KEYS: bool = true;
+    const SUBTRACTS: bool = true;
 
     fn next_change_ms(list: &List, _: usize, _: u32, length_ms: u64) -> u64 {
         if list.turned > 0 { 0 } else { list.oldest.map_or(u64::MAX, |oldest_ms| oldest_ms.saturating_add(length_ms)) }

@@ -32,6 +32,9 @@ pub(super) trait Slide<T: Value>: Send + Sync + 'static {
     /// Whether panes enter rows of keys, as [`List::entering`](super::rows::List) records.
     const HAS_ROWS_OF_KEYS: bool = false;
 
+    /// Whether a slide subtracts the panes that leave. It adds all others again if [`List::turned`] is set.
+    const SUBTRACTS: bool = false;
+
     /// Returns the key that decides which task inherits a record. `codec` is that of the window's own keys.
     fn key_of(&self, codec: &KeyCodec, record: &T) -> Result<KeyBytes>;
 
@@ -128,6 +131,7 @@ pub(super) fn stream<'g, T: Value, W: Slide<T>>(
         panes: panes.clone(),
         salts: Arc::default(),
         due: ["due", "results"].map(|kind| DueCalls::without_keys(&parent.graph, &name, kind)),
+        subtractions: W::SUBTRACTS.then(|| DueCalls::without_keys(&parent.graph, &name, "inverse")),
         window_ms,
         slide_ms,
         work: Arc::new(work),
@@ -164,6 +168,7 @@ struct Window<T: Value, W> {
     salts: Arc<Salts>,
     /// For what enters a window, and for its results.
     due: [DueCalls; 2],
+    subtractions: Option<DueCalls>,
     window_ms: u64,
     slide_ms: u64,
     work: Arc<W>,
@@ -179,6 +184,7 @@ impl<T: Value, W: Slide<T>> Window<T, W> {
             key_codec: self.panes.key_codec(),
             salts: self.salts.clone(),
             due: self.due.clone(),
+            subtractions: self.subtractions.clone(),
             window_ms: self.window_ms,
             slide_ms: self.slide_ms,
             work: slides.then(|| self.work.clone()),
@@ -222,6 +228,7 @@ struct WindowRdd<T: Value, W> {
     salts: Arc<Salts>,
     /// For what enters a window, and for its results.
     due: [DueCalls; 2],
+    subtractions: Option<DueCalls>,
     window_ms: u64,
     slide_ms: u64,
     /// Computes the output at a slide; `None` between slides.
@@ -312,6 +319,12 @@ impl<T: Value, W: Slide<T>> Compute<W::Output> for WindowRdd<T, W> {
             }
         }
         panes.select(UNGROUPED);
+        if let Some(subtractions) = self.subtractions.as_ref().filter(|_| self.work.is_some()) {
+            let what = "the inverse function, which was not needed for the window that ends";
+            if !subtractions.begin(&self.parent.env, partition)?.admits(what, &[], end_ms, &|| None) {
+                panes.list().turned = 1;
+            }
+        }
         let mut start_ms = end_ms.saturating_sub(self.window_ms);
         if self.is_tumbling() {
             let previous_ms = panes.previous_end(&self.parent.env, self.slide_ms, self.work.is_some())?;
