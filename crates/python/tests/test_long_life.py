@@ -734,6 +734,36 @@ def test_a_window_whose_inverse_function_fails_is_computed_without_it(tmp_path):
     assert "inverse function" in dead and "key\t7" in lines_in(tmp_path / "out")
 
 
+def test_a_stop_gives_up_a_search_so_that_a_changed_program_can_start(tmp_path):
+    attempts = []
+
+    def slowly_wrong(word):
+        attempts.append(word)
+        time.sleep(0.1)
+        assert word != 19
+
+    app, channel, numbers = application(batch_interval=1, task_attempts=1, graceful_stop_timeout=9)
+    numbers.filter(lambda number: number >= 0).map(slowly_wrong).count().sink("counts", mp.FileSink("counts"))
+    app.dead_letters().sink("dead", mp.FileSink("dead", format="json"))
+    with app.start():
+        channel.push_all_blocking(list(range(20)))
+        until("the search", lambda: attempts.count(0) > 1)
+    app, _, numbers = application(batch_interval=1)
+    numbers.running_count("new").count().sink("counts", mp.FileSink("counts"))
+    app.dead_letters().sink("dead", mp.FileSink("dead", format="json"))
+    app.start().stop_gracefully()
+    assert sum(map(int, lines_in(tmp_path / "counts"))) + len(lines_in(tmp_path / "dead")) == 20
+
+
+def test_a_function_that_fails_for_a_dead_letter_is_named():
+    app, channel, texts = application()
+    texts.map(int).sink("out", mp.FileSink("out"))
+    app.dead_letters().map(lambda dead: dead.key.decode()).sink("dead", mp.FileSink("dead"))
+    with pytest.raises(mp.TaskFailed, match="dead letter in its place: .*AttributeError"), app.start() as running:
+        channel.push_blocking("many")
+        running.await_termination(LIMIT_SECONDS)
+
+
 def test_a_record_without_a_key_for_a_compacted_topic_is_a_dead_letter(tmp_path, brokers):
     create(brokers, topic := f"t{uuid.uuid4().hex}", settings={"cleanup.policy": "compact"})
 

@@ -146,7 +146,14 @@ impl BatchClock {
     /// Keeps a third of the remaining time of a stop for its last checkpoint.
     pub(crate) fn reserve_end(&mut self) {
         let reserve = |left: Duration| LONGEST_RESERVE.min(Duration::from_millis((left / 3).as_millis() as u64));
-        self.late_at = self.stop_deadline.zip(self.stop_time_left()).map(|(end, left)| end - reserve(left));
+        let late_at = self.stop_deadline.zip(self.stop_time_left()).map(|(end, left)| end - reserve(left));
+        self.late_at = self.late_at.or(late_at);
+    }
+
+    /// Returns whether that time has begun, for work that keeps the machine from hearing of a stop.
+    pub(crate) fn is_stop_late(&mut self) -> bool {
+        self.reserve_end();
+        self.late_at.is_some_and(|at| at <= self.now())
     }
 
     pub(crate) fn is_stopping(&self) -> bool {

@@ -98,7 +98,11 @@ impl Driver {
                 }
                 self.on_call.searched = Some((suspect, None));
             }
-            Err(error) if error.is_later() || error.kind() == ErrorKind::Stopped => {}
+            Err(error) if error.is_later() => {}
+            // The batch waits for nothing now, so the stop may withdraw it.
+            Err(error) if error.kind() == ErrorKind::Stopped => {
+                self.reporting.status.update(|shown| shown.postponed = None);
+            }
             Err(error) if matches!(error.kind(), ErrorKind::Retry | ErrorKind::TakenOver) => return Err(error),
             Err(why) => {
                 order.iter().for_each(|order| self.close_order(order, &why.to_string()));
@@ -124,6 +128,9 @@ impl Driver {
         let report = self.state.try_batch(job, trial);
         while self.clock.now() < deadline {
             self.attend()?;
+            if self.clock.is_stop_late() {
+                return Err(Error::new(ErrorKind::Stopped, "the stop has no time for further batches"));
+            }
             match self.clock.runtime.receive_within(&report, STEP) {
                 Some(Computed::Failed { error, .. }) => return blamed(error),
                 Some(_) => return Ok(None),
@@ -222,8 +229,12 @@ impl Search<'_> {
                 }
             }
             let passed = first_records(lengths, good);
-            let is_confirmed =
-                self.trial(Some(&passed))?.is_none() && self.trial(Some(&first_records(lengths, bad)))?.is_some();
+            let is_confirmed = match self.trial(Some(&passed))? {
+                Some(error) if !self.found.is_empty() => {
+                    return Err(no_help(&format!("the batch also fails with the dead letter in its place: {error}")));
+                }
+                failure => failure.is_none() && self.trial(Some(&first_records(lengths, bad)))?.is_some(),
+            };
             let next = lengths.iter().find_map(|(strand, _)| passed.seen().remove(strand)?.1).filter(|_| is_confirmed);
             let mut next = next.ok_or_else(|| no_help("the batch does not always fail at the same record"))?;
             if self.part.is_none()

@@ -58,7 +58,8 @@ impl Driver {
     /// Tells the machine when a graceful stop has no time for further batches.
     pub(super) fn hurry_stop(&mut self) -> Flow {
         let now = self.clock.now();
-        if self.clock.late_at.take_if(|at| *at <= now).is_none() || self.inputs.can_lose_records() {
+        let is_late = self.clock.late_at.take_if(|at| *at <= now && self.machine.has_heard_of_stop()).is_some();
+        if !is_late || self.inputs.can_lose_records() {
             return Flow::Continue(());
         }
         // That is no overload, and the stop should report it.

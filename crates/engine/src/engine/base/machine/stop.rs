@@ -30,6 +30,10 @@ impl Machine {
         matches!(self.phase, Phase::Draining { .. } | Phase::Recovering { draining: true })
     }
 
+    pub(crate) fn has_heard_of_stop(&self) -> bool {
+        !matches!(self.phase, Phase::Live | Phase::Recovering { draining: false })
+    }
+
     pub(super) fn begin_stop(&mut self, commands: &mut Vec<Command>) {
         let (phase, command) = match self.phase {
             Phase::Following => (Phase::Finished, Command::Finish { failed: false }),
