@@ -93,19 +93,14 @@ def test_pushes_during_an_outage_stay_in_the_batches_of_their_arrival(tmp_path):
 
     beats.map_with_state("alive", watch, timeout=5).sink("alarms", mp.FileSink("alarms"))
     beats.count().sink("out", mp.TransactionalSink(lambda: store))
-    with app.start() as running:
-        channel.push_blocking(("pump", 1))
-        processed(running)
-        store.is_away = True
-        # More batches than can be planned ahead, and then more than the timeout.
-        for _ in range(130):
-            channel.push_blocking(("pump", 1))
+    with app.start():
+        for beat in range(1, 1000):
+            store.is_away = 5 < beat < 75
+            channel.push_blocking(("pump", beat))
+            if sum(store.records) > 75:
+                break
             time.sleep(0.1)
-        store.is_away = False
-        channel.push_blocking(("pump", 1))
-        processed(running)
-        assert not lines_in(tmp_path / "alarms")
-    assert sum(store.records) == 132 and max(store.records) < 40
+    assert (lines_in(tmp_path / "alarms"), sum(store.records)) == ([], beat) and max(store.records) < 40
 
 
 def test_a_stop_ends_the_wait_for_a_sink():
@@ -468,7 +463,9 @@ def test_pushes_that_open_calls_hold_back_have_a_lag():
     words.call_after_commit("mail", mail, mp.Calls(max_open=1)).sink("out", mp.FileSink("out"))
     with app.start() as running:
         try:
-            until("a lag", lambda: channel.push_blocking("word") or (lag("records") > 0 and lag("seconds") > 1) or time.sleep(0.2))
+            until(
+                "a lag", lambda: channel.push_blocking("word") or (lag("records") > 0 and lag("seconds") > 1) or time.sleep(0.2)
+            )
         finally:
             released.set()
 
@@ -737,17 +734,18 @@ def test_a_window_whose_inverse_function_fails_is_computed_without_it(tmp_path):
 def test_a_stop_gives_up_a_search_so_that_a_changed_program_can_start(tmp_path):
     attempts = []
 
-    def slowly_wrong(word):
-        attempts.append(word)
+    def slowly_wrong(number):
+        attempts.append(number)
         time.sleep(0.1)
-        assert word != 19
+        assert number != 19
 
     app, channel, numbers = application(batch_interval=1, task_attempts=1, graceful_stop_timeout=9)
-    numbers.filter(lambda number: number >= 0).map(slowly_wrong).count().sink("counts", mp.FileSink("counts"))
+    numbers.map(slowly_wrong).count().sink("counts", mp.FileSink("counts"))
     app.dead_letters().sink("dead", mp.FileSink("dead", format="json"))
     with app.start():
-        channel.push_all_blocking(list(range(20)))
-        until("the search", lambda: attempts.count(0) > 1)
+        for number in range(20):
+            channel.push_blocking(number)
+        until("the search", lambda: attempts.count(19) > 1)
     app, _, numbers = application(batch_interval=1)
     numbers.running_count("new").count().sink("counts", mp.FileSink("counts"))
     app.dead_letters().sink("dead", mp.FileSink("dead", format="json"))

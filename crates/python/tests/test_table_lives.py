@@ -271,9 +271,7 @@ def test_table_without_time():
         lambda app: source(app).running_count("counts").top_by_key("after", 3),
         lambda app: source(app).fold_state("sums", 0, max).shuffle("on").count_distinct_by_key("after"),
         lambda app: prices(app).updates().reduce_state("after", mp.sum),
-        lambda app: (
-            in_time(timed(app, "in").tumbling(60).allowed_lateness(9).count("minutes")).tumbling(3600).count("after")
-        ),
+        lambda app: in_time(timed(app, "in").tumbling(60).allowed_lateness(9).count("minutes")).tumbling(3600).count("after"),
     ],
 )
 def test_replaced_results(chain):
