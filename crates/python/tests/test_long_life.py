@@ -464,7 +464,8 @@ def test_pushes_that_open_calls_hold_back_have_a_lag():
     with app.start() as running:
         try:
             until(
-                "a lag", lambda: channel.push_blocking("word") or (lag("records") > 0 and lag("seconds") > 1) or time.sleep(0.2)
+                "a lag",
+                lambda: channel.push_blocking(("ada", 1)) or (lag("records") > 0 and lag("seconds") > 1) or time.sleep(0.2),
             )
         finally:
             released.set()
