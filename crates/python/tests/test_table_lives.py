@@ -259,6 +259,11 @@ def doubted_at_the_start(doubt, place, build):
         Pond(build, edition=2)
 
 
+def test_the_edition_refuses_late_records_that_no_output_reads():
+    with refusal("late_records", "counts"):
+        Pond(lambda app: collect(timed(app, "sales").tumbling(60).count("counts").split_late()[0]), edition=2)
+
+
 def test_table_without_time():
     doubted_at_the_start(
         "table_without_time", "prices.table", lambda app: collect(timed(app, "sales").left_join_table(prices(app)))

@@ -137,7 +137,7 @@ class Plan:
         needed: set[Node | None] = set()
         discards = []
         for node in reversed(self.nodes):
-            if node not in needed and (node.has_state or node.operator == "late"):
+            if node not in needed and node.has_state:
                 discards.append(Node("discard", input=node))
             elif node not in needed and node.operator not in OUTPUTS:
                 continue
