@@ -53,7 +53,8 @@ fn the_edition_changes_neither_the_start_nor_the_lines_of_a_source_that_has_run(
 fn hidden_files() {
     // More than a listing names.
     let checksums = Vec::from_iter((0..200).map(|number| format!(".part-{number}.crc")));
-    let mut files = vec![("_1.txt", "a\n"), ("_SUCCESS", ""), (".upload", "b\n")];
+    let mut files =
+        vec![("_1.txt", "a\n"), ("_SUCCESS", ""), ("_committed_71", ""), ("_metadata", ""), (".upload", "b\n")];
     files.extend(checksums.iter().map(|name| (&**name, "")));
     assert_eq!(three_ways(Doubt::HIDDEN_FILES, "in", 1, |way| copied(way, &files, Some(true))).0, "");
 }

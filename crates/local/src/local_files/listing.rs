@@ -29,7 +29,18 @@ pub(super) enum Place {
     Glob(String),
 }
 
-const STAGING: [&str; 3] = ["_SUCCESS", "_temporary", "_millpond"];
+/// What Hadoop, Spark, Delta and the sinks keep beside their output. One that ends with `_` is followed by a number.
+const STAGING: [&str; 9] = [
+    "_SUCCESS",
+    "_temporary",
+    "_millpond",
+    "_spark_metadata",
+    "_delta_log",
+    "_metadata",
+    "_common_metadata",
+    "_started_",
+    "_committed_",
+];
 
 /// What one pass through a place has found.
 #[derive(Debug, Default)]
@@ -39,7 +50,7 @@ pub(crate) struct Listing {
     pub(crate) unreadable: Vec<(PathBuf, Error)>,
     /// Some of the paths that are left out on purpose, with the reason.
     pub(crate) ignored: Vec<(PathBuf, &'static str)>,
-    /// Some of the paths that an underscore hides, except what Hadoop and the sinks keep beside their output.
+    /// Some of the paths that an underscore hides, except those of [`STAGING`].
     pub(crate) underscored: BTreeSet<PathBuf>,
     /// The directories in which files were looked for.
     pub(crate) directories: Vec<PathBuf>,
@@ -52,8 +63,10 @@ impl Listing {
     }
 
     pub(crate) fn hide(&mut self, path: &Path) {
-        let is_doubtful =
-            |name: &OsStr| name.as_encoded_bytes().starts_with(b"_") && !STAGING.iter().any(|own| name == *own);
+        let is_doubtful = |name: &OsStr| {
+            let name = name.to_string_lossy();
+            name.starts_with('_') && !STAGING.contains(&name.trim_end_matches(|letter: char| letter.is_ascii_digit()))
+        };
         if self.underscored.len() < IGNORED_SHOWN && path.iter().rfind(|name| is_hidden(name)).is_some_and(is_doubtful)
         {
             self.underscored.insert(path.to_owned());
