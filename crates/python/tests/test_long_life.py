@@ -103,6 +103,41 @@ def test_pushes_during_an_outage_stay_in_the_batches_of_their_arrival(tmp_path):
     assert (lines_in(tmp_path / "alarms"), sum(store.records)) == ([], beat) and max(store.records) < 40
 
 
+@pytest.mark.parametrize("pushed", ["rows", "orders"])
+def test_after_an_outage_no_record_overtakes_its_row(tmp_path, pushed):
+    (app, channel, received), store, logged, fetched = application(), Store(), [], set()
+
+    class Log:
+        def partitions(self):
+            return ["only"]
+
+        def ends(self, _):
+            return range(len(logged))
+
+        def fetch(self, _, offset, limit):
+            records = list(enumerate(logged))[offset : offset + limit]
+            fetched.update(records)
+            return records
+
+    read = app.source("log", mp.PartitionedSource(Log))
+    rows, orders = (received, read) if pushed == "rows" else (read, received)
+    add_row, add_order = (channel.push_blocking, logged.append)[:: 1 if pushed == "rows" else -1]
+    joined = orders.key_by(int).left_join_table(rows.key_by(int).to_table("rows").without_waiting())
+    joined.filter(lambda pair: pair[1][1] is not None).count().sink("out", mp.TransactionalSink(lambda: store))
+    with app.start() as running:
+        processed(running)
+        store.is_away = True
+        time.sleep(2)
+        for number in range(10):
+            add_row(number)
+            time.sleep(0.1)
+        until("the rows of the log", lambda: len(fetched) == len(logged))
+        for number in range(10):
+            add_order(number)
+        store.is_away = False
+        until("ten joined orders", lambda: sum(store.records) == 10)
+
+
 def test_a_stop_ends_the_wait_for_a_sink():
     (app, _, words), store = application(console="127.0.0.1:0", graceful_stop_timeout=1), Store()
     words.sink("out", mp.TransactionalSink(lambda: store))

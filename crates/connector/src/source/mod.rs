@@ -324,8 +324,8 @@ pub trait Source: Send + 'static {
         false
     }
 
-    /// Like [`pending_since`](Source::pending_since), for records that wait in this process. If the next plan is for a batch before
-    /// `newest`, it takes only what has arrived by its time.
+    /// Like [`pending_since`](Source::pending_since), for records that wait in this process, and `newest` if none does. If the next
+    /// plan is for an earlier batch, it takes only what has arrived by its time.
     #[doc(hidden)]
     fn follow_arrivals(&mut self, _newest: BatchTime) -> Option<BatchTime> {
         None

@@ -395,7 +395,7 @@ impl<T: Send + 'static> Source for ChannelSource<T> {
     }
 
     fn follow_arrivals(&mut self, newest: BatchTime) -> Option<BatchTime> {
-        self.intake.lock().follow_arrivals(newest)
+        Some(self.intake.lock().follow_arrivals(newest))
     }
 
     fn read(&mut self, plan: &Plan) -> Result<Vec<Arc<dyn SourcePartition<T>>>> {

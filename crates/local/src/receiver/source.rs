@@ -63,7 +63,7 @@ impl<R: Receiver, T: Send + 'static> Source for ReceiverSource<R, T> {
     }
 
     fn follow_arrivals(&mut self, newest: BatchTime) -> Option<BatchTime> {
-        self.intake.lock().follow_arrivals(newest)
+        Some(self.intake.lock().follow_arrivals(newest))
     }
 
     fn read(&mut self, plan: &Plan) -> Result<Vec<Arc<dyn SourcePartition<T>>>> {

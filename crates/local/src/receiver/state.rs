@@ -430,9 +430,9 @@ impl State {
         self.tracker.pending_since()
     }
 
-    pub(super) fn follow_arrivals(&mut self, newest: BatchTime) -> Option<BatchTime> {
+    pub(super) fn follow_arrivals(&mut self, newest: BatchTime) -> BatchTime {
         self.tracker.newest_due = newest;
-        self.tracker.oldest_arrival()
+        self.tracker.oldest_arrival().unwrap_or(newest)
     }
 
     pub(super) fn status(&self) -> SourceStatus {

@@ -60,8 +60,8 @@ pub(crate) struct Pace {
     began: BTreeMap<BatchTime, Instant>,
     /// The newest batch was computed in a turn. Its plan covers the batches that were missed while it waited.
     takes_turns: bool,
-    /// How long a plan took up to each of the last two commits.
-    per_plan: [Duration; 2],
+    /// How long a plan took up to each of the last commits.
+    per_plan: [Duration; 4],
 }
 
 /// Plans that have been committed.
@@ -90,7 +90,7 @@ impl Pace {
             commit_limit: (4 * batch_interval).clamp(LEAST_COMMIT_LIMIT, COMMIT_LIMIT.max(2 * batch_interval)),
             began: BTreeMap::new(),
             takes_turns: false,
-            per_plan: [Duration::ZERO; 2],
+            per_plan: [Duration::ZERO; 4],
         }
     }
 
@@ -110,9 +110,10 @@ impl Pace {
         self.missed_batches
     }
 
-    /// Returns how many missed batches a plan with records must cover to gain on the clock. One slow commit may have been the outage.
+    /// Returns how many missed batches a plan with records must cover to be four times as fast as the clock. A commit that hangs
+    /// delays the next ones too, so the fastest counts.
     pub(crate) fn gaining_batches(&self, interval_ms: u64) -> u64 {
-        let span = LEAST_BATCH.max(2 * self.per_plan[0].min(self.per_plan[1]));
+        let span = LEAST_BATCH.max(4 * self.per_plan.into_iter().min().unwrap_or_default());
         (span.as_millis() as u64).div_ceil(interval_ms)
     }
 
@@ -195,7 +196,8 @@ impl Pace {
     }
 
     fn done(&mut self, done: Done) {
-        self.per_plan = [self.per_plan[1], done.took.div_f64(done.plans.max(1) as f64)];
+        self.per_plan.rotate_right(1);
+        self.per_plan[0] = done.took.div_f64(done.plans.max(1) as f64);
         if done.batches > done.plans {
             // At least 2, because plans of a single batch would not update this limit.
             self.missed_batches = fitting(done.batches, done.took, MISSED_TARGET, 8.0).clamp(2, MISSED_BATCHES_LIMIT);
@@ -255,11 +257,11 @@ mod tests {
     #[test]
     fn missed_batches_with_records_are_planned_singly_unless_commits_keep_being_slow() {
         let mut pace = Pace::new(ms(1000), 0, None);
-        let covered = [10, 60_000, 1400, 10].map(|took| {
+        let covered = [10, 60_000, 59_000, 1400, 1400, 10].map(|took| {
             pace.done(Done { plans: 1, batches: 1, records: 5, took: ms(took) });
             pace.gaining_batches(1000)
         });
-        assert_eq!((covered, pace.gaining_batches(1)), ([1, 1, 3, 1], 100));
+        assert_eq!((covered, pace.gaining_batches(1)), ([1, 1, 1, 1, 6, 1], 100));
     }
 
     #[test]

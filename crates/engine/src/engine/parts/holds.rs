@@ -19,6 +19,8 @@ const WARN_MS: u64 = 30_000;
 /// The tables that sources wait for.
 pub(crate) struct Holds {
     tables: Vec<(TableJoins, Progress)>,
+    /// The sources of all tables, also of those that nothing waits for.
+    pub(super) of_rows: BTreeSet<usize>,
     silent_ms: u64,
     is_aligned: bool,
     pub(super) surveys: TableSurveys,
@@ -52,6 +54,7 @@ impl Holds {
         let silent_ms = SILENT_MS + SILENT_BATCHES * settings.interval_ms();
         let mut holds = Holds {
             tables: Vec::new(),
+            of_rows: tables.iter().flat_map(|table| table.of_rows.iter().copied()).collect(),
             silent_ms,
             is_aligned: settings.align_ms.is_some(),
             surveys: TableSurveys::default(),

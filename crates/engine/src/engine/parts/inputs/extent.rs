@@ -5,7 +5,7 @@ use std::task::Waker;
 use super::{Inputs, PlanLimits};
 use crate::engine::base::missed::Extent;
 use crate::engine::base::pace::last_of;
-use millpond_connector::error::Result;
+use millpond_connector::error::{Error, Result};
 use millpond_connector::source::{PlanRequest, Replay};
 use millpond_connector::time::BatchTime;
 
@@ -28,16 +28,15 @@ impl Inputs {
             // With a rate limit, each missed batch takes its share of the pending records.
             let under_rate = max_records.is_some() && source.has_pending();
             let since = if under_rate { Ok(Some(time)) } else { source.pending_since(&request) };
-            let since = since.and_then(|since| {
-                if since.is_none() && self.follows_arrivals {
-                    arrivals.extend(source.follow_arrivals(until)?);
-                }
-                Ok(since)
-            });
-            let since = since.map_err(|error| error.context(format!("source `{}`", source.name())))?;
-            due.push(since.map(|since| self.missed.due(time, until, Some(since.max(self.woken)))));
+            let follows = self.follows_arrivals && matches!(since, Ok(None));
+            let arrival = if follows { source.follow_arrivals(until) } else { Ok(None) };
+            let failed = |error: Error| error.context(format!("source `{}`", source.name()));
+            let (since, arrival) = (since.map_err(failed)?, arrival.map_err(failed)?);
+            arrivals.extend(arrival);
+            // Tables must not be behind the records that have arrived. Other sources that know no time must not be ahead of them.
+            let goes_along = follows && (arrival.is_some() || self.holds.of_rows.contains(&number));
+            due.push((!goes_along).then(|| self.missed.due(time, until, since.map(|since| since.max(self.woken)))));
         }
-        // Sources that know no time take part too, so that their tables are not behind the records that have arrived.
         let interval_ms = self.missed.interval_ms;
         let arrived = self.missed.due(time, until, arrivals.into_iter().min().map(|since| since.max(self.woken)));
         let arrived = arrived.max(last_of(time, self.pace.gaining_batches(interval_ms), interval_ms, until));
