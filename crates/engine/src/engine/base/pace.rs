@@ -15,6 +15,8 @@ use millpond_connector::time::BatchTime;
 const MISSED_TARGET: Duration = Duration::from_millis(1500);
 /// Number of missed batches in the first plan, before anything is measured.
 const FIRST_MISSED_BATCHES: u64 = 10;
+/// Minimum of that number, because plans of a single batch would not update it.
+const LEAST_MISSED_BATCHES: u64 = 2;
 /// Maximum number of missed batches per plan.
 const MISSED_BATCHES_LIMIT: u64 = 100_000;
 
@@ -46,6 +48,8 @@ const RESTART_EXTRA: Duration = Duration::from_millis(100);
 #[derive(Debug)]
 pub(crate) struct Pace {
     missed_batches: u64,
+    /// What the smallest plans take up to their commit. Fewer batches do not help against it, so they may always take as long again.
+    fixed: Duration,
     records: u64,
     /// The bounds of `records`.
     least: u64,
@@ -82,6 +86,7 @@ impl Pace {
     pub(crate) fn new(batch_interval: Duration, saved: u64, planned: Option<u64>) -> Self {
         Pace {
             missed_batches: FIRST_MISSED_BATCHES,
+            fixed: Duration::ZERO,
             records: planned.unwrap_or_default().max(saved.clamp(FIRST_RECORDS, PROVEN_RECORDS)),
             least: LEAST_RECORDS,
             most: u64::MAX,
@@ -198,9 +203,11 @@ impl Pace {
     fn done(&mut self, done: Done) {
         self.per_plan.rotate_right(1);
         self.per_plan[0] = done.took.div_f64(done.plans.max(1) as f64);
+        let is_smallest = done.batches <= LEAST_MISSED_BATCHES * done.plans;
+        self.fixed = if is_smallest { done.took } else { self.fixed.min(done.took) };
         if done.batches > done.plans {
-            // At least 2, because plans of a single batch would not update this limit.
-            self.missed_batches = fitting(done.batches, done.took, MISSED_TARGET, 8.0).clamp(2, MISSED_BATCHES_LIMIT);
+            let batches = fitting(done.batches, done.took, MISSED_TARGET.max(2 * self.fixed), 8.0);
+            self.missed_batches = batches.clamp(LEAST_MISSED_BATCHES, MISSED_BATCHES_LIMIT);
         }
         if done.took > self.commit_limit && (done.batches <= done.plans || self.takes_turns) {
             self.limit(fitting(done.records, done.took, self.commit_limit, 1.0).min(self.records));
@@ -238,6 +245,20 @@ mod tests {
         assert_eq!(pace.missed_batches(), 40);
         pace.done(Done { plans: 1, batches: 40, records: 0, took: Duration::from_secs(1000) });
         assert_eq!(pace.missed_batches(), 2);
+    }
+
+    #[test]
+    fn slow_commits_do_not_shrink_plans_until_they_lose_against_the_clock() {
+        let settled = |commit_ms, batch_ms| {
+            let mut pace = Pace::new(ms(50), 0, None);
+            for _ in 0..30 {
+                let batches = pace.missed_batches();
+                pace.done(Done { plans: 1, batches, records: 0, took: ms(commit_ms + batches * batch_ms) });
+            }
+            pace.missed_batches()
+        };
+        assert!((150..250).contains(&settled(2000, 10)), "{}", settled(2000, 10));
+        assert_eq!(settled(0, 5000), 4, "slow batches do not make them grow");
     }
 
     #[test]
