@@ -1,5 +1,6 @@
 //! Complete pipelines on a cluster of three brokers, with killed processes. Readers see each result once.
 
+use std::ops::Range;
 use std::time::Duration;
 
 use millpond::prelude::{KafkaSink, KafkaSource, StreamingContext};
@@ -144,18 +145,27 @@ fn five_hundred_partitions_are_replayed_in_bounded_memory_and_idle_ones_take_no_
         setup.saves_changes = false;
         setup.needs_every_batch = true;
     }
-    world.feed_records(2000).unwrap();
-    kill_at(&mut lineage, &mut world, points::SINK[2], "").unwrap();
+    let (brokers, input) = (cluster.broker(1).bootstrap_servers(), world.setup().input);
+    let count_in = |process: &mut Process, world: &mut Kafka<'_>, partitions: Range<i32>| {
+        let line = |partition| format!("all partition{partition}");
+        let records = partitions.clone().map(|partition| Outgoing::value(line(partition)).partition(partition));
+        Producer::new(brokers).unwrap().produce(&input, records).unwrap();
+        partitions.clone().for_each(|partition| world.note(line(partition)));
+        process
+            .wait_while_alive(LIMIT, &format!("output of partitions {partitions:?}"), || world.is_complete())
+            .unwrap();
+    };
+    let mut process = lineage.start("").unwrap();
+    // The replay has to come back to partitions, for more than it has fetched ahead.
+    for partitions in [0..500, 0..200, 0..200] {
+        count_in(&mut process, &mut world, partitions);
+    }
+    process.kill().unwrap();
     let mut process = lineage.start("").unwrap();
     goes_on(&mut process, &mut world, "output after a replay");
 
-    let (brokers, input) = (cluster.broker(1).bootstrap_servers(), world.setup().input);
     admin::set_partitions(brokers, &input, 510);
-    let lines: Vec<String> = (500..510).map(|partition| format!("all partition{partition}")).collect();
-    let records = lines.iter().zip(500..).map(|(line, partition)| Outgoing::value(line.clone()).partition(partition));
-    Producer::new(brokers).unwrap().produce(&input, records).unwrap();
-    lines.into_iter().for_each(|line| world.note(line));
-    process.wait_while_alive(LIMIT, "what is in the new partitions", || world.is_complete()).unwrap();
+    count_in(&mut process, &mut world, 500..510);
 
     let directory = world.setup().directory;
     let log = || millpond::inspect::inspect(&directory).unwrap().log;

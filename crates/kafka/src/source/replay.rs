@@ -5,7 +5,7 @@
 //! partition. The number of records must match the plan; otherwise records were lost (H5).
 //!
 //! One consumer serves all partitions. Each partition has its own queue, so that tasks can read in parallel.
-//! Consecutive ranges of a partition need no seek.
+//! Consecutive ranges of a partition need no seek, unless it was paused between them.
 
 use std::collections::HashMap;
 use std::sync::{Arc, Mutex, OnceLock, PoisonError};
@@ -158,6 +158,7 @@ impl ReadRange for Replayer {
         let partition = self.partition(wanted)?;
         let mut partition = partition.lock().unwrap_or_else(PoisonError::into_inner);
         let goes_on = partition.at.take().is_some_and(|at| (at..=at + NEAR).contains(&wanted.start));
+        let was_paused = partition.paused;
         self.pause(&mut partition, wanted, false)?;
         let mut low = wanted.start;
         if !goes_on {
@@ -165,6 +166,9 @@ impl ReadRange for Replayer {
                 Some(first) => low = first,
                 None => return Ok(0),
             }
+        } else if was_paused {
+            // Without a seek, librdkafka can take a second to notice that a partition is resumed.
+            self.go_to(&mut partition, wanted, wanted.start)?;
         }
         let found = self.read_on(&mut partition, wanted, each)?;
         partition.at = Some(wanted.end);
@@ -207,8 +211,8 @@ impl Replayer {
         partition.paused = pause;
         if pause {
             // Messages fetched ahead are outdated now, and are freed when the queue is read.
-            let at = &mut partition.at;
-            partition.queue.fetch(2, Duration::ZERO, |_| *at = None);
+            partition.ahead = None;
+            partition.queue.fetch(2, Duration::ZERO, drop);
         }
         Ok(())
     }
@@ -288,9 +292,6 @@ impl Replayer {
     /// Moves the queue to the start of the range, or to the first offset of it that still exists, and returns that
     /// offset. Returns `None` if nothing is left and the program accepts the loss.
     fn seek(&self, partition: &mut Partition, wanted: &Wanted) -> Result<Option<i64>> {
-        partition.ahead = None;
-        partition.end_met = 0;
-        let (topic, number) = (&*wanted.key.0, wanted.key.1);
         let limit = self.options.broker_timeout;
         let keys = std::slice::from_ref(&wanted.key);
         let mut found = ends(&self.consumer, keys, limit)?[0];
@@ -312,22 +313,27 @@ impl Replayer {
                 return Ok(None);
             }
         }
-        let failed =
-            |error: KafkaError| failed(format!("cannot go to offset {} of {}", wanted.start, wanted.name()), error);
         let start = wanted.start.max(found.low);
+        self.go_to(partition, wanted, start).map(|()| Some(start))
+    }
+
+    /// Makes the queue continue at `offset`.
+    fn go_to(&self, partition: &mut Partition, wanted: &Wanted, offset: i64) -> Result<()> {
+        (partition.ahead, partition.end_met) = (None, 0);
+        let failed = |error: KafkaError| failed(format!("cannot go to offset {offset} of {}", wanted.name()), error);
         let mut list = TopicPartitionList::new();
-        list.add_partition_offset(topic, number, Offset::Offset(start)).map_err(failed)?;
+        list.add_partition_offset(&wanted.key.0, wanted.key.1, Offset::Offset(offset)).map_err(failed)?;
         if partition.assigned {
             // librdkafka discards messages that were queued before the seek.
             if self.consumer.seek_partitions(list.clone(), SEEK_LIMIT).is_ok_and(|done| all_done(&done)) {
-                return Ok(Some(start));
+                return Ok(());
             }
             // A partition in an error state cannot seek. Reassigning it takes one or two seconds.
             self.consumer.incremental_unassign(&list).map_err(failed)?;
         }
         self.consumer.incremental_assign(&list).map_err(failed)?;
         partition.assigned = true;
-        Ok(Some(start))
+        Ok(())
     }
 
     fn read_on(&self, partition: &mut Partition, wanted: &Wanted, each: &mut Visit<'_>) -> Result<u64> {
