@@ -110,6 +110,19 @@ fn unfilled_field() {
 }
 
 #[test]
+fn missing_column() {
+    let pay = |way, text| {
+        let app = App::new();
+        app.write("a.csv", text);
+        let files = FileSource::directory(app.path("in")).existing_files(true).quiet_time(Duration::ZERO);
+        let payments = files.csv::<Payment>().skip_malformed();
+        app.run(way, 3, |graph, out| graph.source("in", payments).map(Payment::line).sink("out", out))
+    };
+    assert_eq!(three_ways(Doubt::MISSING_COLUMN, "in", 2, |way| pay(way, "id,payye\n1,shop\n2,bar\n")).0, "");
+    assert_eq!(undoubted(pay(Way::With, "id,payee\n1,shop\n,bar\n3\n")), "1 shop None\n");
+}
+
+#[test]
 fn an_alias_takes_no_cell_of_a_file_without_a_header() {
     assert_eq!(undoubted(read::<Payment>(Way::With, Csv::new().header(false), "1,shop,5\n")), "1 shop Some(5)\n");
 }

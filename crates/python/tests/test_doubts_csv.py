@@ -54,6 +54,15 @@ def test_unfilled_field(tmp_path):
     assert values(stopped.copy(payment, header_line=1, columns=["id", "payee", "debit"])) == [(1, "shop", 5)]
 
 
+def test_missing_column(tmp_path):
+    payment, text = row(id=int, payee=str), "id,payye\n1,shop\n"
+    old, stopped = Folder(tmp_path / "old", None).put(text), Folder(tmp_path / "stopped").put(text)
+    assert (old.read(payment, skip_malformed=True), old.doubts) == ([], [("missing_column", "in")])
+    with pytest.raises(mp.Error, match=re.escape('allow("missing_column", "in")')):
+        stopped.copy(payment, skip_malformed=True)
+    assert values(stopped.copy(payment, header_line=1, columns=["id", "payee"])) == [(1, "shop")]
+
+
 def test_a_later_export_that_renames_a_column_is_in_doubt(tmp_path):
     folder, payment = Folder(tmp_path).put("id,payee,debit\n1,a,5\n"), row(id=int, payee=str, debit=(int, 0))
     with pytest.raises(mp.Error, match="unfilled_field"):

@@ -92,7 +92,11 @@ impl<D: DecodeRow> DecodePiece<D::Item> for Rows<D> {
             if let Err(reason) = &row {
                 piece.lose(record.line, reason, further_lines);
             }
-            match self.decoder.decode_row(row, &record.for_decoder(&path, &text)) {
+            let decoded = self.decoder.decode_row(row, &record.for_decoder(&path, &text));
+            if let Some(lack) = table.as_mut().ok().and_then(|table| table.lack.take()) {
+                piece.raise(Doubts::here(), Doubt::MISSING_COLUMN, &lack)?;
+            }
+            match decoded {
                 Ok(item) => {
                     if let Ok(table) = table
                         && table.is_total(&text)

@@ -57,6 +57,7 @@ pub struct Row<'a> {
     text: &'a str,
     cells: &'a [Range<usize>],
     notation: &'a Notation<'a>,
+    lack: &'a OnceCell<String>,
 }
 
 impl<'a> Row<'a> {
@@ -93,9 +94,11 @@ impl<'a> Row<'a> {
     #[doc(hidden)]
     pub fn lacks(self, field: &str) -> String {
         let names = self.columns.iter().map(|column| &*column.name).collect::<Vec<_>>().join(", ");
-        format!(
-            "the header ({names:.300}) has no column `{field}`. Rename the field, or give it a default if the file lacks it"
-        )
+        let lack = format!("the header ({names:.300}) has no column `{field}`");
+        if self.columns.iter().all(|column| column.name != field) {
+            self.lack.get_or_init(|| lack.clone());
+        }
+        format!("{lack}. Rename the field, or give it a default if the file lacks it")
     }
 }
 
@@ -109,6 +112,8 @@ pub(in crate::formats) struct Table<'l> {
     width: usize,
     splitter: Splitter,
     notation: Notation<'l>,
+    /// Set if the last row has lacked the column of a field.
+    pub(crate) lack: OnceCell<String>,
 }
 
 impl<'l> Table<'l> {
@@ -153,7 +158,7 @@ impl<'l> Table<'l> {
         let mut splitter = Splitter::new(*dialect, layout.csv.quotes);
         splitter.min_cells = if layout.csv.has_short_rows { width } else { 0 };
         let header = encoding.convert(units, row).unwrap_or_default().into_owned();
-        Ok(Table { layout, header, columns, width, splitter, notation })
+        Ok(Table { layout, header, columns, width, splitter, notation, lack: OnceCell::new() })
     }
 
     /// Returns each field that has no column, with a description, if a column has no field.
@@ -224,7 +229,7 @@ impl<'l> Table<'l> {
                  not the header, set `header_line`{other}"
             ));
         }
-        Ok(Row { columns: &self.columns, text, cells, notation: &self.notation })
+        Ok(Row { columns: &self.columns, text, cells, notation: &self.notation, lack: &self.lack })
     }
 }
 

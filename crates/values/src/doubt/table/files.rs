@@ -49,6 +49,9 @@ doubts! {
     UNFILLED_FIELD "unfilled_field": Stops,
         "A field keeps its default, while a column of the CSV file fills no field.",
         both: "Give the field the name of its column, or rename the columns with `columns` and `header_line`.";
+    MISSING_COLUMN "missing_column": Stops,
+        "The header of a CSV file lacks the column of a field without a default, so all its rows are malformed.",
+        both: "Correct the header or the field, or rename the columns with `columns` and `header_line`.";
     GUESSED_DECIMAL_MARK "guessed_decimal_mark": Stops,
         "A number such as 1.250 between tabs or bars is read as a fraction, but may be in the thousands.",
         both: "Set `decimal_mark`.";
