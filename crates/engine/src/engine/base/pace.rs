@@ -15,7 +15,7 @@ use millpond_connector::time::BatchTime;
 const MISSED_TARGET: Duration = Duration::from_millis(1500);
 /// Number of missed batches in the first plan, before anything is measured.
 const FIRST_MISSED_BATCHES: u64 = 10;
-/// Minimum of that number, because plans of a single batch would not update it.
+/// Minimum number of missed batches per plan, because plans of a single batch would not update that limit.
 const LEAST_MISSED_BATCHES: u64 = 2;
 /// Maximum number of missed batches per plan.
 const MISSED_BATCHES_LIMIT: u64 = 100_000;

@@ -63,7 +63,8 @@ impl Lates {
 
     /// Returns where the late records of this batch go; `None` if nobody reads them.
     pub(super) fn of_batch<T: Send + 'static>(&self, run: &BatchRun) -> Result<Option<Arc<LateRecords<T>>>> {
-        self.split.get().map(|(memo, _)| run.once(*memo, || Ok(LateRecords::new(run.env.partitions)))).transpose()
+        let split = self.split.get().filter(|_| self.are_split());
+        split.map(|(memo, _)| run.once(*memo, || Ok(LateRecords::new(run.env.partitions)))).transpose()
     }
 }
 
