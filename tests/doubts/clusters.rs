@@ -90,6 +90,16 @@ fn partial_results() {
 }
 
 #[test]
+fn a_shuffle_hides_no_filter_of_results_from_a_table() {
+    three_ways(Doubt::FILTERED_RESULTS, "large", DESCRIPTIONS, |way| {
+        run(way, 2, &["one"], |graph, _| {
+            let large = summed(graph.source("in", source()).shuffle("keys")).filter(|(_, sum)| *sum > 0);
+            large.shuffle("again").into_table("large").updates().map_values(Option::unwrap_or_default)
+        })
+    });
+}
+
+#[test]
 fn repeated_records() {
     three_ways(Doubt::REPEATED_RECORDS, "in", DESCRIPTIONS, |way| {
         run(way, 2, &["one"], |graph, _| graph.source_for_every_task("in", source()).shuffle("keys"))

@@ -159,6 +159,49 @@ fn filtered_results() {
 }
 
 #[test]
+fn a_filter_map_leaves_results_out_too() {
+    three_ways(Doubt::FILTERED_RESULTS, "positive", 1, |way| {
+        App::new().run(way, 1, |graph, out| {
+            let sums = graph.source("in", batches(&[&[(0_u8, 5_i64)]])).fold_state("sums", 0, |sum, cents| sum + cents);
+            let positive = sums.filter_map(|(key, sum)| Some((key, u64::try_from(sum).ok()?))).into_table("positive");
+            positive.updates().map(|(_, sum)| format!("{sum:?}")).sink("out", out);
+        })
+    });
+}
+
+#[test]
+fn departed_keys() {
+    let run = |way, has_inverse| {
+        App::new().run(way, 3, |graph, out| {
+            let (sales, add) = (graph.source("in", batches(&[&[(0_u8, 5_u64)]])), |a, b| a + b);
+            let sums = match has_inverse {
+                false => sales.reduce_by_key_and_window("window", add, seconds(2), seconds(1)).into_table("recent"),
+                true => sales
+                    .reduce_by_key_and_window_incremental("window", add, |a, b| a - b, seconds(2), seconds(1))
+                    .into_table("all")
+                    .filter("recent", |_, sum| *sum > 0),
+            };
+            sums.updates().map(|(_, sum)| format!("{sum:?}")).sink("out", out);
+        })
+    };
+    assert_eq!(three_ways(Doubt::DEPARTED_KEYS, "recent", 1, |way| run(way, false)).0, "Some(5)\n");
+    assert_eq!(run(Way::With, true).unwrap(), (Vec::new(), "Some(5)\nNone\n".into()));
+}
+
+#[test]
+fn the_results_of_overlapping_windows_count_a_record_several_times() {
+    let run = |way, length| {
+        App::new().run(way, 3, |graph, out| {
+            let sales = graph.source("in", batches(&[&[(0_u8, 5_u64)]]));
+            let sums = sales.reduce_by_key_and_window("window", |a, b| a + b, seconds(length), seconds(1));
+            sums.fold_state("total", 0, |total, sum| total + sum).map(|(_, total)| total).sink("out", out);
+        })
+    };
+    assert_eq!(three_ways(Doubt::OVERLAPPING_WINDOWS, "total", 1, |way| run(way, 2)).0, "5\n10\n");
+    assert_eq!(run(Way::With, 1).unwrap(), (Vec::new(), "5\n".into()));
+}
+
+#[test]
 fn late_records() {
     let (output, _) = three_ways(Doubt::LATE_RECORDS, "counts", 2, |way| {
         App::new().run(way, 2, |graph, out| {

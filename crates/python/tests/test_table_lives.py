@@ -283,12 +283,22 @@ def test_replaced_results(chain):
     doubted_at_the_start("replaced_results", "after", lambda app: collect(chain(app)))
 
 
-def test_overlapping_windows():
-    doubted_at_the_start("overlapping_windows", "all", lambda app: collect(source(app).window("w", 3, 1).running_count("all")))
+WINDOWS = [lambda app: source(app).window("w", 3, 1), lambda app: source(app).reduce_by_key_and_window("w", mp.sum, 3, 1)]
 
 
-def test_filtered_results():
-    doubted_at_the_start("filtered_results", "b", lambda app: source(app).reduce_state("sums", mp.sum).filter(all).to_table("b"))
+@pytest.mark.parametrize("window", WINDOWS)
+def test_overlapping_windows(window):
+    doubted_at_the_start("overlapping_windows", "all", lambda app: collect(window(app).running_count("all")))
+
+
+@pytest.mark.parametrize("window", WINDOWS)
+def test_departed_keys(window):
+    doubted_at_the_start("departed_keys", "b", lambda app: window(app).to_table("b"))
+
+
+@pytest.mark.parametrize("step", [lambda sums: sums.filter(all), lambda sums: sums.flat_map(lambda pair: [pair] * pair[1])])
+def test_filtered_results(step):
+    doubted_at_the_start("filtered_results", "b", lambda app: step(source(app).reduce_state("sums", mp.sum)).to_table("b"))
 
 
 def test_unordered_changes():

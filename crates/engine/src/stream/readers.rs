@@ -6,6 +6,7 @@ use std::sync::Arc;
 use millpond_connector::doubt::{Doubt, Doubts};
 use millpond_connector::error::Result;
 
+use super::delivery::links::Results;
 use super::{AnyOperator, DStream, Fingerprint, Graph, GraphParts, INHERITED, PartInfo, of_view};
 
 #[derive(Default)]
@@ -19,8 +20,8 @@ pub(super) struct Replacements {
     of_views: Vec<(Arc<str>, String)>,
     /// The tables whose input may have got new keys.
     pub(super) rekeyed: Vec<String>,
-    /// The tables behind a filter, each with the stream before it.
-    pub(super) filtered: Vec<(String, Arc<str>)>,
+    /// The tables, each with what it is made of.
+    pub(super) tables: Vec<(String, Results)>,
 }
 
 impl GraphParts {
@@ -86,13 +87,17 @@ impl GraphParts {
                 Doubts::here().at(name.clone()).note(Doubt::REPLACED_RESULTS, 1, detail);
             }
         }
-        for (name, stream) in &self.replacements.filtered {
-            if self.replacements.streams.iter().any(|known| Arc::ptr_eq(known, stream))
-                && self.fingerprint.join_of(name).is_none()
-            {
-                let detail = format!("`{name}` keeps a result of `{stream}` if the filter leaves the next one out");
-                Doubts::here().at(&**name).note(Doubt::FILTERED_RESULTS, 1, detail);
-            }
+        for (name, results) in
+            self.replacements.tables.iter().filter(|(name, _)| self.fingerprint.join_of(name).is_none())
+        {
+            let (doubt, detail) = match results {
+                Results::Unknown | Results::Replacing(_) => continue,
+                Results::Filtered(of) => {
+                    (Doubt::FILTERED_RESULTS, format!("a result of `{of}` if the next is left out"))
+                }
+                Results::OfWindow(window) => (Doubt::DEPARTED_KEYS, format!("the keys that have left `{window}`")),
+            };
+            Doubts::here().at(&**name).note(doubt, 1, format_args!("`{name}` keeps {detail}"));
         }
         for stream in self.fills.iter().map(|fill| &fill.stream) {
             for PartInfo { name, .. } in self.readers_of(stream) {
@@ -134,7 +139,8 @@ impl<T> DStream<'_, T> {
     }
 
     /// Notes that each record replaces the last one of its key.
-    pub(super) fn replacing(self) -> Self {
+    pub(super) fn replacing(mut self) -> Self {
+        self.lineage.results = self.upstream.first().cloned().map(Results::Replacing).unwrap_or_default();
         self.graph.with_parts(|parts| parts.replacements.streams.extend(self.upstream.iter().cloned()));
         self
     }

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
-use super::delivery::links::Lineage;
+use super::delivery::links::{Lineage, Results};
 use super::{DStream, Graph, Upstream};
 
 #[derive(Default)]
@@ -30,12 +30,14 @@ impl Graph<'_> {
             lineage.steps = xxh3_64_with_seed(kind.as_bytes(), lineage.steps);
         }
         // Python adds the revision to a kind.
-        if kinds.iter().any(|kind| kind.split(' ').next() == Some("filter")) {
-            lineage.filtered.clone_from(names);
-        }
+        let drops = |kind: &String| kind.starts_with("filter") || kind.starts_with("flat_map");
         if is_named {
-            lineage.filtered.clear();
+            lineage.results = Results::Unknown;
             self.note_steps(label, lineage);
+        } else if let Results::Replacing(operator) = &lineage.results
+            && kinds.iter().any(drops)
+        {
+            lineage.results = Results::Filtered(operator.clone());
         }
     }
 

@@ -51,8 +51,7 @@ impl<'g, C: KeyedChange<Key: Key, Row: Value>> DStream<'g, C> {
                     .at(parts.sources[number].name().clone())
                     .rule_out(millpond_connector::Doubt::OMITTED_VALUE);
             }
-            let filtered = self.lineage.filtered.iter().map(|stream| (name.to_owned(), stream.clone()));
-            parts.replacements.filtered.extend(filtered);
+            parts.replacements.tables.push((name.to_owned(), self.lineage.results.clone()));
             parts.replacements.rekeyed.extend((self.scope != Scope::WholeKeys).then(|| name.to_owned()));
         });
         let edits = self.try_map(|change| {

@@ -17,6 +17,19 @@ pub(crate) enum Content {
     Slides,
 }
 
+/// What a table can learn from the records of a stream, with the operator that has made them.
+#[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum Results {
+    #[default]
+    Unknown,
+    /// Each replaces the last one of its key.
+    Replacing(Arc<str>),
+    /// The same, but a step may have left some out.
+    Filtered(Arc<str>),
+    /// None says that its key has left the window.
+    OfWindow(Arc<str>),
+}
+
 /// How the records of a stream have come to a task. Shuffles are numbered in the order of the program.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Lineage {
@@ -36,8 +49,7 @@ pub(crate) struct Lineage {
     pub(crate) keys: Option<Arc<KeyType>>,
     /// All records come from these shuffles, through operators without state. So the stream can be computed in rounds.
     pub(crate) is_divisible: bool,
-    /// The named streams of which a filter has left records out.
-    pub(crate) filtered: Vec<Arc<str>>,
+    pub(crate) results: Results,
     /// The shuffles on each way from a source, or from an operator that repeats its results in later batches.
     ways: BTreeMap<Arc<str>, BTreeSet<Vec<usize>>>,
 }
@@ -59,7 +71,7 @@ impl Lineage {
         self.has(other.content);
         self.nearest.extend(other.nearest);
         self.sources.extend(other.sources);
-        self.filtered.extend(other.filtered);
+        self.results = self.results.max(other.results);
         self.repeats = self.repeats.or(other.repeats);
         self.hops = self.hops.max(other.hops);
         self.steps = self.steps.wrapping_add(other.steps);

@@ -54,7 +54,9 @@ impl<'g> Graph<'g> {
         });
         let mut upstream = received.as_upstream();
         upstream.lineage = lineage.through(shuffle);
-        DStream::new(self.clone(), received.label, upstream, move |run| shuffles.rdd(shuffle, run))
+        let mut stream = DStream::new(self.clone(), received.label, upstream, move |run| shuffles.rdd(shuffle, run));
+        stream.lineage.results = lineage.results;
+        stream
     }
 
     /// The first call must come from a shuffle.

@@ -30,6 +30,7 @@ use super::scope::{Home, Scope};
 use super::state::{Part, Stateful, Types, WindowValues};
 use crate::exec::pulsing;
 use crate::rdd::{Key, Value};
+use crate::stream::delivery::links::Results;
 
 /// Kind of a keyed window with an inverse function. Checkpoints contain it, so it keeps the name that the method had in
 /// version 0.1. The same is true of the kind without.
@@ -85,11 +86,7 @@ impl<'g, T: Send + 'static> DStream<'g, T> {
         }
         let scope = self.scope.clone();
         let spread = self.divisible(false).apply("window", |rdd, _, run| Ok(rdd.spread(run.env.partitions)));
-        let window = run::stream(spread, place, records::AsTheyAre { shuffled_by }).in_scope(scope);
-        if length > slide {
-            window.graph.with_parts(|parts| parts.replacements.overlapping.extend(window.upstream.iter().cloned()));
-        }
-        window
+        run::stream(spread, place, records::AsTheyAre { shuffled_by }).in_scope(scope)
     }
 }
 
@@ -130,7 +127,9 @@ impl<'g, K: Key + Clone, V: Value> DStream<'g, (K, V)> {
         length: Duration,
         slide: Duration,
     ) -> DStream<'g, (K, V)> {
-        self.reduce_by_key_and_window_incremental_filtered(name, f, inverse, |_, _| true, length, slide)
+        let mut all = self.reduce_by_key_and_window_incremental_filtered(name, f, inverse, |_, _| true, length, slide);
+        all.lineage.results = Results::Replacing(name.into());
+        all
     }
 
     /// As [`reduce_by_key_and_window_incremental`](DStream::reduce_by_key_and_window_incremental); only keys for which `keep(key, value)` is true are in the output,

@@ -16,6 +16,7 @@ use millpond_state::{KeyBytes, Operator, PartitionGuard};
 use super::panes::{Chunks, Panes, Row, UNGROUPED};
 use crate::exec::{Effect, Task};
 use crate::rdd::{Compute, Feed, Key, Out, Rdd, Value, filled};
+use crate::stream::delivery::links::Results;
 use crate::stream::state::{ComputeOnce, Heritage, PartitionKeys, Salts, Stateful, Types};
 use crate::stream::{BatchOutputs, BatchRun, DStream, Node, Output};
 use millpond_connector::codec::KeyCodec;
@@ -153,11 +154,15 @@ pub(super) fn stream<'g, T: Value, W: Slide<T>>(
     let upkeep = Upkeep { window: window.clone(), asked, parent_slide_ms };
     parent.graph.add_window(&name, Box::new(upkeep));
     let upstream = parent.as_upstream().operator(name.clone()).window(window_ms);
+    if !tumbles {
+        parent.graph.with_parts(|parts| parts.replacements.overlapping.push(name.clone()));
+    }
     let mut stream = DStream::new(parent.graph, name, upstream, move |run| {
         run.once(asked, || Ok(()))?;
         window.rdd(run, true)
     });
     stream.operator = Some(panes);
+    stream.lineage.results = Results::OfWindow(stream.label.clone());
     stream
 }
 

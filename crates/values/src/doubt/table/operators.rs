@@ -26,11 +26,15 @@ doubts! {
         "An operator accumulates results that replace each other, as if each were a new fact.",
         both: "Make them a table, and use its `group_by`.";
     OVERLAPPING_WINDOWS "overlapping_windows": RefusesStart,
-        "An operator or a view accumulates the records of a `window` that is longer than its slide, so each counts several times.",
+        "An operator or a view accumulates the records or the results of a window by arrival that is longer than its slide, so each record counts several times.",
         both: "Give it the stream before the window. For a result of each window, use a reduction or a query of batches. If repeats do no harm, as for a maximum, allow the doubt.";
     FILTERED_RESULTS "filtered_results": RefusesStart,
-        "Results that replace each other pass a `filter` before a table, which keeps the last row that has passed.",
-        both: "Make the table first, and use its `filter`.";
+        "Results that replace each other pass a `filter` or a `flat_map` before a table, which keeps the last row that has passed.",
+        both: "Make the table first, and use its `filter`. If each result always gives the same keys, allow the doubt.";
+    DEPARTED_KEYS "departed_keys": RefusesStart,
+        "A table behind a window by arrival keeps the keys that have left the window.",
+        rust: "Use `reduce_by_key_and_window_incremental`, whose keys stay, and then the `filter` of the table.",
+        python: "Pass an `inverse` to `reduce_by_key_and_window`, so that its keys stay, and use the `filter` of the table.";
     UNORDERED_CHANGES "unordered_changes": RefusesStart,
         "The changes of a table feed another one by hand, so a key that changes hands can lose its row.",
         both: "Use `key_by`, `filter` or `map` of the table.";
