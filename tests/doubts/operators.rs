@@ -170,6 +170,17 @@ fn a_filter_map_leaves_results_out_too() {
 }
 
 #[test]
+fn a_table_of_revised_windows_has_every_result() {
+    let outcome = App::new().run(Way::Allowed(Doubt::LATE_RECORDS, "sums"), 1, |graph, out| {
+        let sales = graph.source("in", batches(&[&[(0_u8, 5_u64)]]));
+        let timed = sales.event_time("time", |_| ZERO_MS, Watermarks::ascending());
+        let sums = timed.tumbling(minutes(1)).allowed_lateness(minutes(1)).reduce("sums", |a, b| a + b);
+        sums.into_table("minutes").updates().map(|(_, sum)| format!("{sum:?}")).sink("out", out);
+    });
+    assert_eq!(outcome.unwrap().0, Vec::new());
+}
+
+#[test]
 fn departed_keys() {
     let run = |way, has_inverse| {
         App::new().run(way, 3, |graph, out| {

@@ -57,7 +57,7 @@ def test_unfilled_field(tmp_path):
 def test_missing_column(tmp_path):
     payment, text = row(id=int, payee=str), "id,payye\n1,shop\n"
     old, stopped = Folder(tmp_path / "old", None).put(text), Folder(tmp_path / "stopped").put(text)
-    assert (old.read(payment, skip_malformed=True), old.doubts) == ([], [("missing_column", "in")])
+    assert (old.copy(payment, skip_malformed=True), old.doubts) == ([], [("missing_column", "in")])
     with pytest.raises(mp.Error, match=re.escape('allow("missing_column", "in")')):
         stopped.copy(payment, skip_malformed=True)
     assert values(stopped.copy(payment, header_line=1, columns=["id", "payee"])) == [(1, "shop")]

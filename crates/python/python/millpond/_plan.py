@@ -55,7 +55,7 @@ class Node:
 
     def kind(self) -> str:
         """Returns what a function counts as among the steps around a shuffle."""
-        return f"{self.step and self.step.kind} {self.arguments.get('revision')}"
+        return f"{self.arguments.get('counts_as', self.step and self.step.kind)} {self.arguments.get('revision')}"
 
     def origin(self) -> "Node":
         """Returns the node before the functions of single records that end here."""

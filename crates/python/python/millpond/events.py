@@ -172,7 +172,10 @@ class EventStream(Calling, Generic[T]):
 
     def to_table(self: EventStream[tuple[K, Any]], name: str) -> Table[K, Any]:
         """Like `DStream.to_table`. Of a `Revision` it keeps the value, and removes the sessions that it replaces."""
-        return self.into_stream().flat_map(edits_of).to_table(name)
+        edits = self.into_stream().flat_map(edits_of)
+        # It leaves no result out, as another `flat_map` could.
+        edits._node.arguments["counts_as"] = "map"
+        return edits.to_table(name)
 
     def map_async(
         self, name: str, request: Callable[[T], U], call: Callable[[U], Awaitable[W]], calls: Calls | None = None

@@ -204,10 +204,14 @@ impl<'g, K: Value, A: Value> EventStream<'g, ((K, Window), Revision<A>)> {
     /// # }
     /// ```
     pub fn into_table(self, name: &str) -> MaterializedTable<'g, (K, Window), A> {
-        let edits = self.into_stream().flat_map(|((key, window), revision)| {
+        let revisions = self.into_stream();
+        let results = revisions.lineage.results.clone();
+        let mut edits = revisions.flat_map(|((key, window), revision)| {
             let replaced = revision.replaces.into_iter().map(|window| (window, None));
             replaced.chain([(window, Some(revision.value))]).map(move |(window, row)| ((key.clone(), window), row))
         });
+        // This step leaves no result out.
+        edits.lineage.results = results;
         edits.to_table(name)
     }
 }
