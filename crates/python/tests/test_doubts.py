@@ -162,6 +162,30 @@ def test_changed_key_type(pond, old, new):
     assert stopped.tick().state("kept").get(new) == 1
 
 
+@pytest.mark.parametrize("options", [{"timers": True}, {"timeout": 1}])
+def test_old_keys_that_are_due_hide_no_changed_type(pond, options):
+    def remember(_, value, state):
+        if value is not None:
+            state.update(value)
+            if "timers" in options:
+                state.set_timer(state.time_ms + 1000)
+
+    test = pond(lambda app: collect(source(app).map_with_state("kept", remember, **options)), edition=2)
+    test.feed("in", [(1, 80)]).tick().stop_gracefully().tick().tick().tick()
+    with refusal("changed_key_type", "kept"):
+        test.feed("in", [("1", 80)]).tick()
+
+
+def test_a_replay_hides_no_changed_type(pond):
+    def counting(key):
+        return lambda app: collect(source(app).map(key).running_count("kept").map(lambda pair: pair[1]))
+
+    test = pond(counting(int), edition=2).feed("in", [1]).tick().stop_gracefully().feed("in", [2]).tick().crash()
+    test.build = counting(str)
+    with refusal("changed_key_type", "kept"):
+        test.feed("in", [1]).tick()
+
+
 @pytest.mark.parametrize(
     ("old", "new"), [([1], [2**70]), ([1], [None]), ([("a", None)], [("a", 1)]), ([1, "a"], [2.5]), ([1], [*"guest", 1])]
 )

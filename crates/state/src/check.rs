@@ -1,6 +1,7 @@
 //! Makes sure that what a task has changed can be read again, before its batch commits (H16).
 
 use crate::error::Result;
+use crate::table::RECALLED;
 use crate::task::Core;
 
 impl Core {
@@ -14,7 +15,8 @@ impl Core {
             keys.check_encoded(entry(*slot).key.as_bytes()).map_err(|error| failed(*slot, error))?;
         }
 
-        self.operator.watch_keys(self.fresh.iter().map(|slot| entry(*slot).key.as_bytes()));
+        let of_records = self.fresh.iter().map(|slot| entry(*slot)).filter(|entry| entry.flags & RECALLED == 0);
+        self.operator.watch_keys(of_records.map(|entry| entry.key.as_bytes()));
         let mut is_first = true;
         let slots = (0..if codec.is_bincode() { 0 } else { self.table.entries.changes() })
             .map(|number| self.table.entries.changed_slot(number));

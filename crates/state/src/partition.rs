@@ -12,7 +12,7 @@ use crate::StateValue;
 use crate::error::Result;
 use crate::evicted::Evicted;
 use crate::slot::{KeyBlock, Slot};
-use crate::table::{CHANGED, Entries, REFERENCED, UNLOADED};
+use crate::table::{CHANGED, Entries, RECALLED, REFERENCED, UNLOADED};
 use crate::task::Core;
 use crate::values::AnyPartition;
 
@@ -51,6 +51,15 @@ impl<V: StateValue> Partition<V> {
                 _ => self.core().slot_of(*hash, key),
             });
         }
+    }
+
+    /// Runs look-ups of keys that come from stored state, such as those of timers. They do not show which keys the program makes.
+    #[doc(hidden)]
+    pub fn recall<R>(&mut self, look_up: impl FnOnce(&mut Self) -> R) -> R {
+        let known = self.0.fresh.len();
+        let found = look_up(self);
+        self.0.fresh.iter().skip(known).for_each(|slot| self.0.table.entries.all[*slot as usize].flags |= RECALLED);
+        found
     }
 
     /// Reads the values of all misses with one sorted multi-get. Cheap if there are none.

@@ -21,6 +21,8 @@ pub(crate) const STORED: u8 = 8;
 pub(crate) const CHANGED: u8 = 16;
 /// Used since the last eviction.
 pub(crate) const REFERENCED: u8 = 32;
+/// The key was taken from stored state, and not from a record.
+pub(crate) const RECALLED: u8 = 128;
 
 /// A key and its decoded value. Takes 48 bytes for `u64` values.
 pub(crate) struct Entry<P: ?Sized> {

@@ -118,7 +118,8 @@ impl Driver {
             let of_sinks = doubts.of_batch(edition.clone(), false);
             self.outputs.targets(self.mailbox.incarnation, batch, self.positions_after(batch), &of_sinks)
         };
-        let doubts = doubts.of_batch(edition, self.is_following() || batch <= self.fixed_until());
+        let is_fixed = self.is_fixed(batch);
+        let doubts = doubts.of_batch(edition, is_fixed);
         let ((read, raised), not_kept) = rules.apply(|| doubts.watch(|| self.inputs.read(plan)));
         let (inputs, empty) = read?;
         let (incarnation, store) = (self.mailbox.incarnation, self.state.store()?);
@@ -131,6 +132,7 @@ impl Driver {
             times,
             elapsed_ms,
             looks_ahead,
+            is_fixed,
             rules,
             not_kept,
             doubts,

@@ -101,13 +101,17 @@ impl Driver {
         known.max(if self.has_cursors() { self.contacts.given } else { self.journal.plans.answered() })
     }
 
+    pub(super) fn is_fixed(&self, batch: BatchTime) -> bool {
+        self.is_following() || batch <= self.fixed_until()
+    }
+
     pub(super) fn has_cursors(&self) -> bool {
         !self.outputs.sinks.is_empty() && self.outputs.sinks.iter().all(|sink| sink.keeps_cursors())
     }
 
     /// Returns what the operators need to know about a batch.
     pub(super) fn occasion(&self, batch: BatchTime) -> Occasion {
-        let is_fixed = self.is_following() || batch <= self.fixed_until();
+        let is_fixed = self.is_fixed(batch);
         let unlogged = self.contacts.unlogged.get(&batch).filter(|_| !is_fixed).cloned();
         let mut answers = unlogged.unwrap_or_else(|| self.journal.plans.answers(batch));
         let mut tables = self.journal.plans.get(batch).map(plan_rules::tables).unwrap_or_default();

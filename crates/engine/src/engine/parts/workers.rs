@@ -59,6 +59,8 @@ pub(crate) struct Job {
     pub(crate) records: u64,
     /// The driver wants to know when the operators are due.
     pub(crate) looks_ahead: bool,
+    /// A reader may have seen its results.
+    pub(crate) is_fixed: bool,
     pub(crate) rules: Rules,
     /// The rule that a source could not keep when it read the plan.
     pub(crate) not_kept: Option<&'static str>,
@@ -201,7 +203,19 @@ impl BatchRunner {
             .is_small
             .store(job.records <= SMALL_RECORDS && self.interval_ms <= SMALL_INTERVAL_MS, Ordering::Relaxed);
         let Job {
-            store, times, elapsed_ms, looks_ahead, rules, not_kept, doubts, raised, inputs, empty, targets, ..
+            store,
+            times,
+            elapsed_ms,
+            looks_ahead,
+            is_fixed,
+            rules,
+            not_kept,
+            doubts,
+            raised,
+            inputs,
+            empty,
+            targets,
+            ..
         } = job;
         let span = tracing::info_span!("batch", time = %times.last);
         let _entered = span.enter();
@@ -218,7 +232,8 @@ impl BatchRunner {
             self.executor.reports.begin(rules, doubts);
             caught(|| self.compute(times, elapsed_ms, inputs, empty, &outputs, listener_clock))?;
             self.accumulators.iter().try_for_each(Accumulator::doubt_strays)?;
-            store.doubt_key_types()
+            // A replay cannot be refused, so the first new batch answers for its keys.
+            if is_fixed { Ok(()) } else { store.doubt_key_types() }
         };
         let ((outcome, raised), outside_tasks) =
             self.executor.reports.watch.during(times.last, || rules.apply(|| doubts.watch(compute)));

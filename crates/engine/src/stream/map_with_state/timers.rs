@@ -263,7 +263,7 @@ where
                 state.release_loaded()?;
                 timers.rows.release_loaded()?;
                 let next = timers.due.keys().take(DUE_KEYS).map(|(_, key)| key.as_slice());
-                look_up_encoded(state, next.clone())?;
+                state.recall(|state| look_up_encoded(state, next.clone()))?;
                 look_up_encoded(&mut timers.rows, next)?;
             }
             let Some(((at_ms, encoded), until_ms)) = timers.due.pop_first() else { break };
@@ -280,7 +280,7 @@ where
                 continue;
             }
             timers.of(row).1.take_until(until_ms);
-            let slot = state.slot(hash::key_hash(&encoded), &encoded);
+            let slot = state.recall(|state| state.slot(hash::key_hash(&encoded), &encoded));
             state.load_misses()?;
             let key: K = codec::decode(&encoded)?;
             let mut of_key = State { timer_ms: Some(at_ms), ..State::at(state, slot) };

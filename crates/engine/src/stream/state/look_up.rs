@@ -1,6 +1,6 @@
 //! Finds the states of many keys at once.
 
-use millpond_state::{KeyBlock, PartitionGuard, Slot, hash, prefetch_heap, prefetch_key};
+use millpond_state::{KeyBlock, Partition, PartitionGuard, Slot, hash, prefetch_heap, prefetch_key};
 
 use crate::rdd::{Bucket, Key, Keyed, Value};
 use millpond_connector::error::Result;
@@ -75,7 +75,7 @@ pub(crate) fn find<K: Key, V, S: Value>(
 
 /// Returns the slots of encoded keys, in order, with their states loaded.
 pub(crate) fn look_up_encoded<'k, S: Value>(
-    state: &mut PartitionGuard<S>,
+    state: &mut Partition<S>,
     keys: impl IntoIterator<Item = &'k [u8]>,
 ) -> Result<Vec<Slot>> {
     let (mut slots, mut block) = (Vec::new(), KeyBlock::default());
@@ -99,7 +99,7 @@ pub(crate) fn for_each_due<S: Value>(
 ) -> Result<()> {
     let (mut ahead, mut keys) = (super::keys(entries).peekable(), super::keys(entries));
     while ahead.peek().is_some() {
-        let slots = look_up_encoded(state, ahead.by_ref().take(DUE_KEYS))?;
+        let slots = state.recall(|state| look_up_encoded(state, ahead.by_ref().take(DUE_KEYS)))?;
         for (position, (slot, key)) in slots.iter().zip(keys.by_ref()).enumerate() {
             state.prefetch_after(&slots, position);
             each(state, key, *slot)?;
