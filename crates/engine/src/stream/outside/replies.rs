@@ -177,7 +177,7 @@ impl<A> fmt::Debug for Replies<A> {
 
 fn no_answer(id: &str) -> Error {
     let what = format!(
-        "request {id:?} has no answer: the pipeline has filtered it out, or skipped it because it failed. Asking again with this id gives the same error"
+        "request {id:?} has no answer: the pipeline has filtered it out, or skipped it because it failed; or it was processed before the program had answers. Asking again with this id gives the same error"
     );
     Error::new(ErrorKind::Program, what)
 }
