@@ -120,6 +120,8 @@ fn values(array: &ArrayRef) -> Result<Vec<Datum>> {
         }),
         FixedSizeBinary(_) => values(&to(Binary)?),
         UInt64 => of_class("int"),
+        // An average has more places than a query can read.
+        Decimal256(digits, places) if *places > types::PLACES => values(&to(Decimal256(*digits, types::PLACES))?),
         Decimal32(..) | Decimal64(..) | Decimal128(..) | Decimal256(..) => of_class("decimal"),
         Timestamp(_, Some(_)) => times(types::instant(), TimeKind::Instant, Time::MICROSECOND),
         Timestamp(_, None) => times(types::LOCAL, TimeKind::Local, Time::MICROSECOND),

@@ -13,7 +13,8 @@ use datafusion::error::Result;
 
 /// Ten digits are left for sums.
 pub(super) const DIGITS: u8 = 66;
-pub(super) const PLACES: i8 = 28;
+/// The places of [`DECIMAL`].
+pub const PLACES: i8 = 28;
 /// Holds every value of `rust_decimal`.
 pub const DECIMAL: DataType = DataType::Decimal256(DIGITS, PLACES);
 

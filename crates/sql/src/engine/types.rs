@@ -19,7 +19,7 @@ use millpond_connector::doubt::{Doubt, Doubts};
 use uuid::Uuid;
 
 use super::decimal;
-pub use super::decimal::DECIMAL;
+pub use super::decimal::{DECIMAL, PLACES};
 
 /// A date and a time without a zone.
 pub const LOCAL: DataType = DataType::Timestamp(TimeUnit::Microsecond, None);
