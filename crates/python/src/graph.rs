@@ -101,7 +101,7 @@ pub(crate) fn describe(graph: &Graph<'_>, nodes: &[Py<PyDict>], is_test: bool) -
                     Some(tables::apply(operator, &node, &mut streams)?)
                 }
                 #[cfg(feature = "sql")]
-                "sql" => Some(crate::sql::apply(&node, &mut streams)?),
+                "sql" => Some(crate::sql::apply(graph, &node, &mut streams)?),
                 "discard" => {
                     discard(streams.take(&node, "input")?);
                     None

@@ -1,9 +1,11 @@
 """Views: their results through changes, crashes, kills and edits, and what reads them."""
 
+import enum
 import json
 import random
 import signal
 from collections import Counter
+from dataclasses import make_dataclass
 from datetime import timedelta
 from decimal import Decimal
 from typing import NamedTuple
@@ -17,6 +19,7 @@ from confluent_kafka import Producer
 from conftest import lines_in, put
 from pipelines import collect, source
 from test_changes import psql, server, shop  # noqa: F401
+from test_doubts import counted
 from test_mirrors import context, wait
 from test_sql import EVERYTHING, NOON, Everything, Order, Status
 
@@ -238,6 +241,50 @@ def test_a_row_without_an_added_field_has_its_default(pond):
 
     test = pond(build).feed("rows", [(1, Before("a")), (2, After("b", None, 3))]).tick()
     assert list(rows_of(test.output("out")).values()) == [(Decimal("0.5"), 4)]
+
+
+def orders(high=2, fee=1, note="", **members):
+    """Returns a pipeline with this version of the classes, and a row of them."""
+    level = enum.IntEnum("Level", {"LOW": 1, "HIGH": high} | members)
+    order = make_dataclass("Paid", [("level", level), ("fee", int, fee), ("note", str, note)])
+    mp.register(level)
+    mp.register(order)
+
+    def build(app):
+        rows = source(app, "rows").to_table("t").with_columns(order, key_type=int)
+        collect(app.sql("sums", "select sum(level), sum(fee) from t", tuple, t=rows).table().updates())
+
+    return build, order(level.HIGH)
+
+
+@pytest.mark.parametrize(("change", "what"), [({"high": 3}, "HIGH in `t.level`"), ({"fee": 5}, "default of `t.fee`")])
+def test_changed_reading(pond, change, what):
+    build, row = orders()
+    shown, stopped = (pond(build, edition=edition).feed("rows", [(1, row)]).tick().stop_gracefully() for edition in (1, 2))
+    changed = shown.build = stopped.build = orders(**change)[0]
+    assert counted(shown.tick()) == [("changed_reading", "sums", 1, False)]
+    with pytest.raises(mp.ConfigurationError, match=f"(?s)changed_reading.*{what}"):
+        stopped.tick()
+    stopped.build = lambda app: (app.allow("changed_reading", "sums"), changed(app))
+    assert counted(stopped.tick()) == [("changed_reading", "sums", 1, True)]
+
+
+def test_a_new_member_and_an_unread_default_change_no_view(pond):
+    build, row = orders()
+    test = pond(build, edition=2).feed("rows", [(1, row)]).tick().stop_gracefully().feed("rows", [(2, row)]).tick().crash()
+    test.build, _ = orders(note="none", URGENT=9)
+    assert counted(test.feed("rows", [(1, None)]).tick()) == []
+    assert list(rows_of(test.output("out")).values()) == [(2, 1)]
+
+
+def test_an_average_of_decimals_feeds_another_view(pond):
+    def build(app):
+        prices = source(app).with_columns(Decimal)
+        means = app.sql("means", "select avg(value) from prices", tuple[Decimal | None], prices=prices).table()
+        collect(app.sql("highest", "select max(_1) from means", tuple, means=means).table().updates())
+
+    test = pond(build, edition=2).feed("in", [Decimal(1), Decimal(2), Decimal(2)]).tick()
+    assert list(rows_of(test.output("out")).values()) == [(Decimal("1." + "6" * 27 + "7"),)]
 
 
 COUNTS = """

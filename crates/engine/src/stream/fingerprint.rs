@@ -5,6 +5,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use millpond_connector::doubt::VIEW_PART;
 use millpond_connector::error::{Error, Result};
 
+use super::readings::READINGS;
+
 /// The kind of a table.
 pub(crate) const TABLE: &str = "as_table";
 /// Marks an operator whose keys are in the tasks that read their partitions.
@@ -222,7 +224,8 @@ fn is_same_part(was: &str, is: &str) -> bool {
     };
     let has_model =
         after_version(is).is_some_and(|rest| after_version(was) == Some(rest) || is.replacen(", stored", "", 1) == was);
-    has_model || was == is || (had_subscription && is == "kafka source")
+    let are_readings = [was, is].iter().all(|part| part.starts_with(READINGS));
+    has_model || are_readings || was == is || (had_subscription && is == "kafka source")
 }
 
 #[cfg(test)]

@@ -34,6 +34,7 @@ pub(crate) struct GraphParts {
     /// The schema versions of the tables that have migrations.
     pub(super) table_schemas: Vec<(Arc<str>, u32)>,
     pub(super) replacements: super::readers::Replacements,
+    pub(super) readings: Vec<super::readings::Reading>,
     /// The application has several tasks.
     pub(crate) is_divided: bool,
     /// The reading ends of the shuffles.

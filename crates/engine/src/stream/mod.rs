@@ -28,6 +28,7 @@ mod output;
 mod outside;
 mod parts;
 mod readers;
+mod readings;
 mod remember;
 mod repeated;
 mod run;

@@ -1,6 +1,7 @@
 """Finds the columns that SQL sees in the records of a stream or a table."""
 
 import enum
+import functools
 import inspect
 import typing
 from collections.abc import Mapping
@@ -137,7 +138,23 @@ def table(name: str, row_type: RowType | None, *, has_keys: bool = False) -> dic
         key = list(range(len(shown))) if shown and shown == found.columns and _stays_unique(row_type) else None
     if found._declared:
         raise ValueError(f"column_types names {min(found._declared)!r}, but `{name}` has no such column")
-    return {"table": name, "record": record, "columns": columns, "key": key}
+    # Only the rows of a table are read twice.
+    readings = [
+        (at, what, value)
+        for at, (column, way) in enumerate(columns if has_keys else [])
+        for what, value in _readings(functools.reduce(lambda outer, at: outer[2][at], way, record), f"{name}.{column}").items()
+    ]
+    return {"table": name, "record": record, "columns": columns, "key": key, "readings": readings}
+
+
+def _readings(field: Field, path: str) -> dict[str, str]:
+    """Returns what the classes add to a stored value: defaults, and the values of the members of enums."""
+    _, kind, inner = field
+    if kind in ("optional", "default"):
+        return _readings(inner[0], path) | {f"the default of `{path}`": inner[1][0] if kind == "default" else ""}
+    if kind in ("struct", "list", "map"):
+        return dict(pair for part in inner for pair in _readings(part, f"{path}.{part[0]}".rstrip(".")).items())
+    return {f"the value of {member} in `{path}`": value for member, value, _ in inner}
 
 
 def _stays_unique(row_type: RowType) -> bool:

@@ -2,7 +2,7 @@
 
 use std::rc::Rc;
 
-use millpond::{Datum, Error, Result};
+use millpond::{Datum, Error, Graph, Result};
 use millpond_sql::{Tables, Views};
 use pyo3::prelude::*;
 use pyo3::types::PyDict;
@@ -13,13 +13,13 @@ use crate::arguments::Arguments;
 use crate::graph::{Stream, Streams, parts};
 use crate::{events, files, keys};
 
-pub(crate) fn apply<'g>(node: &Arguments<'_>, streams: &mut Streams<'g>) -> Result<Stream<'g>> {
+pub(crate) fn apply<'g>(graph: &Graph<'g>, node: &Arguments<'_>, streams: &mut Streams<'g>) -> Result<Stream<'g>> {
     let mut inputs = Vec::new();
     for (at, table) in all(node, "streams")?.enumerate() {
         inputs.push((table, streams.take(node, &format!("input_{at}"))?));
     }
     match node.optional::<String>("view")? {
-        Some(name) => view(&name, node, inputs),
+        Some(name) => view(graph, &name, node, inputs),
         None => on_each_batch(node, inputs),
     }
 }
@@ -60,11 +60,13 @@ fn on_each_batch<'g>(node: &Arguments<'_>, inputs: Vec<(Arguments<'_>, Stream<'g
     Ok(Stream::Records(results.try_map(move |rows| output.records(&rows)).flat_map(|records| records)))
 }
 
-fn view<'g>(name: &str, node: &Arguments<'_>, inputs: Vec<(Arguments<'_>, Stream<'g>)>) -> Result<Stream<'g>> {
+fn view<'g>(graph: &Graph<'g>, name: &str, node: &Arguments<'_>, inputs: Vec<(Arguments<'_>, Stream<'g>)>) -> Result<Stream<'g>> {
     let mut views =
         node.get::<Vec<String>>("retained")?.iter().fold(Views::new(), |views, name| views.retain_forever(name));
-    for (table, stream) in inputs {
+    let mut readings = Vec::new();
+    for (at, (table, stream)) in inputs.into_iter().enumerate() {
         let (name, input) = (table.text("table")?, Input::new(&table)?);
+        readings.extend(table.get::<Vec<(usize, String, String)>>("readings")?.into_iter().map(|one| (at, one)));
         let (schema, convert) = (input.schema.clone(), move |records: Vec<Datum>| input.batch(&records));
         views = match stream {
             Stream::Table(rows) => views.table_as(&name, schema, table.optional("key")?, &rows, move |keys, rows| {
@@ -77,6 +79,9 @@ fn view<'g>(name: &str, node: &Arguments<'_>, inputs: Vec<(Arguments<'_>, Stream
         };
     }
     let mut view = views.untyped(name, &node.text("query")?)?;
+    for (_, (_, what, value)) in readings.into_iter().filter(|(input, (column, ..))| view.reads(*input, *column)) {
+        graph.reads_as(name, what, &value);
+    }
     if let Some(key) = node.optional::<Vec<String>>("key")? {
         view = view.key(key)?;
     }

@@ -1,5 +1,6 @@
 //! [`View`]: the result of a query as a table, a stream of new rows, or a stream of changes.
 
+use std::collections::BTreeSet;
 use std::fmt;
 use std::marker::PhantomData;
 use std::sync::Arc;
@@ -128,11 +129,17 @@ pub struct UntypedView<'g> {
     pub(super) columns: Columns,
     pub(super) states: Vec<u64>,
     pub(super) reads_streams: bool,
+    pub(super) read: BTreeSet<(usize, usize)>,
 }
 
 impl<'g> UntypedView<'g> {
     pub fn schema(&self) -> SchemaRef {
         self.schema.clone()
+    }
+
+    /// Returns whether the result depends on a column of an input. Both are given by their positions.
+    pub fn reads(&self, input: usize, column: usize) -> bool {
+        self.read.contains(&(input, column))
     }
 
     pub fn only_appends(&self) -> bool {

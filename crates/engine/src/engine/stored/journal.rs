@@ -95,6 +95,7 @@ impl Journal {
         }
         parts.fills.iter().try_for_each(|fill| fill.compare(&manifest.fingerprint, parts))?;
         parts.compare_views(&manifest.fingerprint)?;
+        parts.compare_readings(&manifest.fingerprint)?;
 
         let journal = Journal {
             log,

@@ -59,6 +59,8 @@ pub(super) struct Lowering<'a, 'g> {
     pub(super) inputs: Vec<Vec<(Edge<'g>, Facts)>>,
     /// The definition of each state so far.
     pub(super) states: Vec<u64>,
+    /// The inputs and the positions of the columns that are needed.
+    pub(super) read: BTreeSet<(usize, usize)>,
 }
 
 impl<'g> Lowering<'_, 'g> {
@@ -74,6 +76,7 @@ impl<'g> Lowering<'_, 'g> {
         match &node.step {
             Step::Scan { input, columns, .. } => {
                 let (edge, facts) = self.inputs[*input].pop().expect("each scan has a handle");
+                self.read.extend((0..columns.len()).filter(|at| needed.contains(&columns[*at])).map(|at| (*input, at)));
                 self.project(
                     Flow { edge, columns: columns.clone(), facts },
                     needed.iter().map(|id| (*id, column(*id))).collect(),

@@ -37,4 +37,7 @@ doubts! {
     UNDECODED_STATE "undecoded_state": Stops,
         "A migration gets the plain value of an object whose decoding raises an exception.",
         python: "Keep the old members of an `Enum`, and let `decode` take old values.";
+    CHANGED_READING "changed_reading": RefusesStart,
+        "The default of a field or the value of an `Enum`'s member has changed, so a row of a table can leave a view with another value than it came with.",
+        python: "Give the view a new name. If no stored row lacks the field or has the member, allow the doubt.";
 }
