@@ -288,3 +288,20 @@ def test_a_foreign_partitioner_is_refused_while_the_old_application_can_still_ru
         run(2, "consistent_random", 1, 2)
     run(1, "murmur2_random", 16, 18)
     run(2, "murmur2_random", 1, 19)
+
+
+@pytest.mark.parametrize("is_shuffled", [False, True])
+def test_a_collection_follows_keys_that_were_placed_by_their_type(site, is_shuffled):
+    producer = Producer({"bootstrap.servers": site.brokers, "partitioner": "murmur2_random"})
+    for stage, (_, app) in enumerate(site.growing(1, 2), 1):
+        for key in KEYS:
+            producer.produce(site.input, f"{key}{stage}", key)
+        assert producer.flush(60) == 0
+        if is_shuffled:
+            pairs = app.source("in", site.source()).key_by(lambda line: line[0]).shuffle("by-key", key_type=str)
+        else:
+            pairs = app.source("in", site.source().co_partitioned())
+        site.write(pairs.count_distinct_by_key("lines"))
+        with app.start() as running:
+            expected = [[key, count + 1] for key in KEYS for count in range(stage)]
+            assert sorted(site.results(running, len(expected))) == expected

@@ -79,6 +79,13 @@ class Collecting(Generic[T]):
     def _pairs(self) -> DStream[Any]:
         return cast("DStream[Any]", self)
 
+    def _collected(self, operator: str, name: str, **arguments: Any) -> DStream[Any]:
+        """Collections have keys of any type. Those are in other tasks than keys of one type, so such pairs are shuffled again."""
+        pairs = self._pairs()
+        if pairs._plan.is_shared and pairs._node.is_placed_by_type():
+            pairs = pairs._of(pairs._keyed("any")).shuffle(f"{name}-keys")
+        return pairs._by_key(operator, object, name=name, **arguments)
+
     def map_with_collection(
         self: Collecting[tuple[K, V]], name: str, kind: type[Collection], function: Callable[[K, V, Any], Any]
     ) -> DStream[Any]:
@@ -86,20 +93,18 @@ class Collecting(Generic[T]):
 
         It returns the results that are not None. For several results, use `yield`. `schema` migrates the values of the entries.
         """
-        results = self._pairs()._by_key("map_with_collection", object, name=name, **lending(kind, function))
+        results = self._collected("map_with_collection", name, **lending(kind, function))
         results._node.key_type = None
         return results
 
     def count_distinct_by_key(self: Collecting[tuple[K, V]], name: str) -> DStream[tuple[K, int]]:
         """Counts the different values of each key exactly, and returns the counts that a batch has changed."""
         watch(self, name)
-        return self._pairs().map_values(distinct)._by_key("count_distinct_by_key", object, name=name, kind="distinct")
+        return self._pairs().map_values(distinct)._collected("count_distinct_by_key", name, kind="distinct")
 
     def count_window(self: Collecting[tuple[K, V]], name: str, size: int, slide: int | None = None) -> DStream[tuple[K, list[V]]]:
         """Returns the last `size` values of a key as soon as it has so many, and then after every `slide` more. Default: `size`."""
-        return self._pairs()._by_key(
-            "count_window", object, name=name, size=size, slide=size if slide is None else slide, kind="List"
-        )
+        return self._collected("count_window", name, size=size, slide=size if slide is None else slide, kind="List")
 
     def top_by_key(
         self: Collecting[tuple[K, V]], name: str, n: int, by: Callable[[V], Any] | None = None

@@ -57,6 +57,13 @@ class Node:
         """Returns what a function counts as among the steps around a shuffle."""
         return f"{self.arguments.get('counts_as', self.step and self.step.kind)} {self.arguments.get('revision')}"
 
+    def is_placed_by_type(self) -> bool:
+        """Returns whether a shuffle or a co-partitioned source has divided its pairs by keys of one type."""
+        node = self
+        while node.key_type not in (None, "any") and node.operator not in ("key", "shuffle") and node.input is not None:
+            node = node.input
+        return node.key_type not in (None, "any") and node.operator in ("source", "shuffle")
+
     def origin(self) -> "Node":
         """Returns the node before the functions of single records that end here."""
         node = self
