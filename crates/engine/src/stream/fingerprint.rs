@@ -5,14 +5,14 @@ use std::collections::{BTreeMap, BTreeSet};
 use millpond_connector::doubt::VIEW_PART;
 use millpond_connector::error::{Error, Result};
 
-use super::readings::READINGS;
-
 /// The kind of a table.
 pub(crate) const TABLE: &str = "as_table";
 /// Marks an operator whose keys are in the tasks that read their partitions.
 pub(super) const CO_PARTITIONED: &str = "[co-partitioned]";
 /// Marks an operator whose keys are all in the first task.
 pub(super) const GATHERED: &str = "[gathered]";
+/// The kind of the part that says how a view reads stored rows. Pairs of hashes follow: what is read, and as what.
+pub(super) const READINGS: &str = "readings";
 /// Precedes the number of best values that an operator keeps.
 const TOP: &str = " [top ";
 

@@ -4,10 +4,8 @@ use millpond_connector::doubt::{Doubt, VIEW_PART};
 use millpond_connector::error::Result;
 use xxhash_rust::xxh3::xxh3_64;
 
+use super::fingerprint::READINGS;
 use super::{Fingerprint, Graph, GraphParts};
-
-/// Begins the description of such a part in the fingerprint. Pairs of hashes follow: what is read, and as what.
-pub(super) const READINGS: &str = "readings";
 
 pub(super) struct Reading {
     view: String,

@@ -29,7 +29,7 @@ impl Graph<'_> {
         for kind in kinds.iter().map(String::as_str).chain(is_named.then_some("")) {
             lineage.steps = xxh3_64_with_seed(kind.as_bytes(), lineage.steps);
         }
-        // Python adds the revision to a kind.
+        // These kinds begin those of their relatives, and Python adds a revision.
         let drops = |kind: &String| kind.starts_with("filter") || kind.starts_with("flat_map");
         if is_named {
             lineage.results = Results::Unknown;

@@ -60,7 +60,12 @@ fn on_each_batch<'g>(node: &Arguments<'_>, inputs: Vec<(Arguments<'_>, Stream<'g
     Ok(Stream::Records(results.try_map(move |rows| output.records(&rows)).flat_map(|records| records)))
 }
 
-fn view<'g>(graph: &Graph<'g>, name: &str, node: &Arguments<'_>, inputs: Vec<(Arguments<'_>, Stream<'g>)>) -> Result<Stream<'g>> {
+fn view<'g>(
+    graph: &Graph<'g>,
+    name: &str,
+    node: &Arguments<'_>,
+    inputs: Vec<(Arguments<'_>, Stream<'g>)>,
+) -> Result<Stream<'g>> {
     let mut views =
         node.get::<Vec<String>>("retained")?.iter().fold(Views::new(), |views, name| views.retain_forever(name));
     let mut readings = Vec::new();

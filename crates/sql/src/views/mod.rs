@@ -232,7 +232,8 @@ impl<'g> Views<'g> {
         let reads = |at| node.count(&|step| matches!(step, Step::Scan { input, .. } if *input == at));
         let inputs = Vec::from_iter((0..).zip(inputs).map(|(at, input)| vec![input; reads(at)]));
         let reads_streams = inputs.iter().flatten().any(|(_, facts)| facts.only_appends);
-        let mut lowering = Lowering { view: name, columns: &columns, inputs, states: Vec::new(), read: Default::default() };
+        let mut lowering =
+            Lowering { view: name, columns: &columns, inputs, states: Vec::new(), read: Default::default() };
         let flow = lowering.select(&node, &ids).map_err(refused)?;
         let fields =
             ids.iter().zip(names.fields()).map(|(id, field)| (**columns.field(*id)).clone().with_name(field.name()));

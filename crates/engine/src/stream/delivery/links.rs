@@ -26,7 +26,7 @@ pub(crate) enum Results {
     Replacing(Arc<str>),
     /// The same, but a step may have left some out.
     Filtered(Arc<str>),
-    /// None says that its key has left the window.
+    /// No result says that a key has left the window.
     OfWindow(Arc<str>),
 }
 
