@@ -16,7 +16,8 @@ pub(crate) fn builder(application: &str, over_event_time: &[&str]) -> Builder {
     // Its fixture continues with a new broker.
     let allowed = allowed.chain((application == "mqtt").then_some((Doubt::LOST_SESSION, "in")));
     let allowed = allowed.chain((application == "tables").then_some((Doubt::UNMATCHED_RECORDS, "rows")));
-    // The program of a released fixture gives the updates of a table other keys.
+    // The program of a released fixture gives the updates of a table other keys, and leaves some of them out.
     let allowed = allowed.chain((application == "tables").then_some((Doubt::UNORDERED_CHANGES, "references")));
+    let allowed = allowed.chain((application == "tables").then_some((Doubt::FILTERED_RESULTS, "references")));
     allowed.fold(builder.edition(2), |builder, (doubt, place)| builder.allow(doubt, place))
 }
