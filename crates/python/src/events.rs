@@ -76,6 +76,7 @@ pub(crate) fn apply<'g>(
         "join_between" => {
             let (left, right) = (by_key(input)?, by_key(streams.take(node, "other")?)?);
             let (before, after) = (node.duration("before")?, node.duration("after")?);
+            left.joins_keys(&name()?, right.key_forms());
             let of_side =
                 move |(key, Side::Left(value) | Side::Right(value)): (Datum, Side<Datum, Datum>)| pair((key, value));
             Stream::KeyedEvents(match node.flag("keeps_left")? {
@@ -100,6 +101,7 @@ pub(crate) fn apply<'g>(
         "join_by_time" => {
             let Stream::Table(table) = streams.take(node, "other")? else { return Err(unknown(operator)) };
             let (pairs, show) = (by_key(input)?.map_values(Waiting), move |(key, Waiting(value))| pair((key, value)));
+            pairs.joins_keys(&node.text("place")?, table.key_forms());
             Stream::KeyedEvents(match node.flag("keeps_left")? {
                 false => late
                     .split(with_records(pairs.join_table(&table), node)?, show)

@@ -46,7 +46,11 @@ pub(crate) fn apply<'g, K: KeyType>(
         }
         "cogroup" | "join" => {
             let Stream::Keyed(other) = streams.take(node, "other")? else { return Err(unknown(operator)) };
-            let groups = pairs.cogroup(K::unwrap(other).ok_or_else(|| unknown(operator))?);
+            let other = K::unwrap(other).ok_or_else(|| unknown(operator))?;
+            if let Some(place) = node.optional::<String>("place")? {
+                pairs.graph().joins_keys(&place, [&pairs, &other].map(|side| side.key_forms(|(key, _)| key)));
+            }
+            let groups = pairs.cogroup(other);
             let keeps = [node.flag("keeps_left")?, node.flag("keeps_right")?];
             match operator {
                 "join" => groups.flat_map_values(move |(left, right)| joined(left, right, keeps)),

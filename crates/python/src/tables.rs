@@ -97,6 +97,7 @@ pub(crate) fn apply<'g>(operator: &str, node: &Arguments<'_>, streams: &mut Stre
             let (Stream::Table(table), keeps_left) = (streams.take(node, "other")?, node.flag("keeps_left")?) else {
                 return Err(unknown(operator));
             };
+            pairs.graph().joins_keys(&node.text("place")?, [pairs.key_forms(|(key, _)| key), table.key_forms()]);
             match keeps_left {
                 true => pairs
                     .left_join_table(&table)

@@ -6,7 +6,7 @@ import itertools
 import re
 import threading
 from collections import defaultdict
-from datetime import datetime, timedelta
+from datetime import datetime, timedelta, timezone
 from typing import NamedTuple
 
 import millpond as mp
@@ -148,7 +148,15 @@ def test_a_key_with_a_renamed_member_is_doubted(pond):
     restarted("vanished_key_class", "kept:Country", *both, build)
 
 
-@pytest.mark.parametrize(("old", "new"), [(1, "1"), (("a", 1), ("a", 1.0)), ("0:00:01", timedelta(seconds=1))])
+@pytest.mark.parametrize(
+    ("old", "new"),
+    [
+        (1, "1"),
+        (("a", 1), ("a", 1.0)),
+        ("0:00:01", timedelta(seconds=1)),
+        (datetime(2026, 5, 6), datetime(2026, 5, 6, tzinfo=timezone.utc)),
+    ],
+)
 def test_changed_key_type(pond, old, new):
     def build(app):
         collect(app.dead_letters(), "letters")

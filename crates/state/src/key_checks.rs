@@ -40,6 +40,8 @@ pub(crate) struct KeyNotes {
     found_by: Option<Describe>,
     /// It may have classes whose last key is gone.
     classes: Option<Mutex<BTreeSet<String>>>,
+    /// The types of the stored keys that the start has read.
+    pub(crate) stored_forms: BTreeSet<String>,
     /// The types of the stored keys, if those that were read agree, until this program has made such a key. Those of another
     /// key of the running batch follow.
     awaited_form: Mutex<Option<(String, Option<String>)>>,
@@ -128,7 +130,9 @@ impl OperatorShared {
             })?;
         }
         check(&members).map_err(|error| Error::new(ErrorKind::Mismatch, error.to_string()))?;
-        self.notes.awaited_form = Mutex::new(forms.pop_first().filter(|_| forms.is_empty()).map(|form| (form, None)));
+        self.notes.awaited_form =
+            Mutex::new(forms.first().filter(|_| forms.len() == 1).map(|form| (form.clone(), None)));
+        self.notes.stored_forms = forms;
         self.notes.classes = Some(Mutex::new(classes));
         Ok(())
     }

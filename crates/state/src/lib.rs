@@ -123,6 +123,7 @@ pub use error::{Error, ErrorKind, Result};
 pub use freeze::Frozen;
 pub use index::KeyIndex;
 pub use key::KeyBytes;
+pub use key_forms::form_of_datum;
 #[doc(inline)]
 pub use millpond_connector::codec::{Body, Fields, Leaf, Structure, Type};
 #[doc(inline)]

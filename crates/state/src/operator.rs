@@ -61,6 +61,12 @@ impl<V: StateValue> Operator<V> {
         &self.core.shared.name
     }
 
+    /// Returns the types of some keys that were stored at the start, if they are datums.
+    #[doc(hidden)]
+    pub fn stored_key_forms(&self) -> &std::collections::BTreeSet<String> {
+        &self.core.shared.notes.stored_forms
+    }
+
     /// Returns the number of partitions, which is the same for all operators of a store.
     pub fn partitions(&self) -> usize {
         self.core.partitions.len()

@@ -25,6 +25,7 @@ pub(crate) struct GraphParts {
     /// Pairs of an operator's name and an ending. Together they name another operator, which is renamed with it.
     pub(crate) companions: Vec<(String, &'static str)>,
     pub(crate) key_types: Vec<Arc<super::state::KeyType>>,
+    pub(crate) joins: Vec<super::JoinedKeys>,
     pub(crate) on_input_rules: Option<super::input_rules::OnInputRules>,
     pub(crate) sinks: Vec<SinkEntry>,
     pub(crate) tables: Vec<super::TableJoins>,

@@ -64,6 +64,13 @@ class Node:
             node = node.input
         return node.key_type not in (None, "any") and node.operator in ("source", "shuffle")
 
+    def last_name(self) -> str:
+        """Returns its name, or else the last one before it."""
+        node = self
+        while "name" not in node.arguments and node.input is not None:
+            node = node.input
+        return str(node.arguments.get("name", node.operator))
+
     def origin(self) -> "Node":
         """Returns the node before the functions of single records that end here."""
         node = self

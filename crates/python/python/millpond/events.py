@@ -161,7 +161,7 @@ class EventStream(Calling, Generic[T]):
     def _join_table(self, table: Table[Any, Any], **arguments: Any) -> EventStream[Any]:
         if not isinstance(table, Table):
             raise TypeError(f"join_table needs a Table, but it got {table!r}. Make one with to_table")
-        has_state = "delay" in table._node.arguments
+        has_state, arguments["place"] = "delay" in table._node.arguments, table._node.last_name()
         if has_state:
             arguments |= {"joined": table._node.arguments["name"], "migrations": table._node.arguments.get("migrations", [])}
         return self._of(self._plan.add(Node("join_by_time", arguments, self._node, table._node, None, True, has_state)))

@@ -61,6 +61,8 @@ class DStream(Outside[T], Collecting[T], Generic[T]):
         self, operator: str, key_type: type | None = None, other: DStream[Any] | None = None, **arguments: Any
     ) -> DStream[Any]:
         pairs = self._keyed(None if key_type is None else key_type_name(key_type))
+        if other and pairs.key_type == "any":
+            arguments["place"] = pairs.last_name()
         node = Node(
             operator, arguments | {"by_key": True}, pairs, other._keyed(pairs.key_type) if other else None, pairs.key_type
         )

@@ -213,11 +213,9 @@ def join(stream: DStream[Any], table: Table[Any, Any], *, keeps_left: bool) -> D
     pairs = stream._of(stream._keyed("any"))
     # A shuffle by keys of one type puts them into other tasks than those of the table.
     if stream._plan.is_shared and stream._node.key_type not in (None, "any"):
-        named = stream._node
-        while "name" not in named.arguments and named.input is not None:
-            named = named.input
-        pairs = pairs.shuffle(f"{named.arguments['name']}-{table._node.arguments['name']}-keys")
-    return stream._of(stream._plan.add(Node("join_table", {"keeps_left": keeps_left}, pairs._node, table._node, "any")))
+        pairs = pairs.shuffle(f"{stream._node.last_name()}-{table._node.last_name()}-keys")
+    arguments = {"keeps_left": keeps_left, "place": table._node.last_name()}
+    return stream._of(stream._plan.add(Node("join_table", arguments, pairs._node, table._node, "any")))
 
 
 def pair_of(record: KafkaInput[K, R]) -> tuple[K, R | None]:

@@ -19,7 +19,7 @@ use crate::exec::{Accumulator, Executor, Pool, Reported, TaskReports, Trial, acc
 use crate::listen::{Bus, Event, OutputOperationInfo};
 use crate::metrics::{Metrics, OperatorState};
 use crate::rdd::{PERSIST_MEMORY_BYTES, RddEnv, Storage};
-use crate::stream::{BatchOutputs, BatchRun, GraphParts, Input, NextDue, Output, OutputTarget};
+use crate::stream::{BatchOutputs, BatchRun, GraphParts, Input, JoinedKeys, NextDue, Output, OutputTarget};
 use millpond_connector::clock::Clock;
 use millpond_connector::error::{Error, Result};
 use millpond_connector::guard::{self, Place};
@@ -116,6 +116,7 @@ pub(crate) struct BatchRunner {
     hidden: Arc<[Arc<str>]>,
     /// Maintenance of windows and tables, run after the outputs.
     upkeep: Vec<Box<dyn Output>>,
+    joins: Vec<JoinedKeys>,
     executor: Arc<Executor>,
     zero: BatchTime,
     is_divided: bool,
@@ -157,6 +158,7 @@ impl BatchRunner {
             outputs: std::mem::take(&mut parts.outputs),
             hidden: parts.readable.iter().filter(|state| state.is_hidden()).map(|state| state.name.clone()).collect(),
             upkeep: std::mem::take(&mut parts.upkeep),
+            joins: std::mem::take(&mut parts.joins),
             executor: Arc::new(executor),
             zero,
             is_divided: parts.is_divided,
@@ -233,7 +235,11 @@ impl BatchRunner {
             caught(|| self.compute(times, elapsed_ms, inputs, empty, &outputs, listener_clock))?;
             self.accumulators.iter().try_for_each(Accumulator::doubt_strays)?;
             // A replay cannot be refused, so the first new batch answers for its keys.
-            if is_fixed { Ok(()) } else { store.doubt_key_types() }
+            if !is_fixed {
+                self.joins.iter().try_for_each(JoinedKeys::doubt)?;
+                store.doubt_key_types()?;
+            }
+            Ok(())
         };
         let ((outcome, raised), outside_tasks) =
             self.executor.reports.watch.during(times.last, || rules.apply(|| doubts.watch(compute)));

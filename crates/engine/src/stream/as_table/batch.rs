@@ -15,7 +15,7 @@ use super::times::{FoundTruncations, Rank, Removals, Times, Truncations, Version
 use crate::exec::{Stage, Task, run_stages};
 use crate::rdd::{Bucket, Key, Keyed, KeyedExchange, Value, filled, shuffle};
 use crate::stream::state::{ComputeOnce, StagedState, Stateful, look_up_encoded};
-use crate::stream::{BatchOutputs, BatchRun, Node, Output};
+use crate::stream::{BatchOutputs, BatchRun, KeyForms, Node, Output};
 use millpond_connector::codec;
 use millpond_connector::error::{BoxError, Error, ErrorKind, Result};
 use millpond_connector::source::{RowEdit, Stamp, TableEdit};
@@ -40,6 +40,7 @@ pub(super) struct TableOperator<K, R> {
     pub(super) state: Arc<Stateful<Stored<R>>>,
     pub(super) memo: usize,
     pub(super) times: Arc<Times<R>>,
+    pub(super) forms: KeyForms,
 }
 
 impl<K: Key, R: Value> TableOperator<K, R> {
@@ -47,12 +48,16 @@ impl<K: Key, R: Value> TableOperator<K, R> {
     pub(super) fn batch(&self, run: &Arc<BatchRun>) -> Result<Arc<TableBatch<K, R>>> {
         run.once(self.memo, || {
             let truncations = Arc::<FoundTruncations>::default();
-            let found = truncations.clone();
+            let (found, forms, state) = (truncations.clone(), self.forms.clone(), self.state.operator()?);
+            forms.see_stored(state.stored_key_forms());
             let rows = self.edits.rdd(run)?.narrow(&self.name, move |chunk, out| {
                 let mut rows = Vec::with_capacity(chunk.len());
                 for (stamp, edit) in chunk {
                     match edit {
-                        TableEdit::Row { key, generation, edit } => rows.push((key, (generation, edit, stamp))),
+                        TableEdit::Row { key, generation, edit } => {
+                            forms.see(&key);
+                            rows.push((key, (generation, edit, stamp)));
+                        }
                         // Generations never decrease, so the place of this edit within the batch does not matter.
                         TableEdit::RemoveOlder(generation) => found.add(generation, stamp.time_ms.unwrap_or(0)),
                     }
@@ -63,7 +68,7 @@ impl<K: Key, R: Value> TableOperator<K, R> {
                 name: self.name.clone(),
                 exchange: shuffle(rows, &self.name, Some(self.state.key_codec())),
                 patch: self.patch,
-                state: self.state.operator()?,
+                state,
                 truncations,
                 times: self.times.clone(),
                 edited: filled(run.env.partitions, || Mutex::new(Edited::new())),

@@ -118,6 +118,7 @@ impl<'g, K: Key, R: Value> MaterializedTable<'g, K, R> {
             state: state.clone(),
             memo: graph.next_memo(),
             times: Times::new(),
+            forms: Default::default(),
         });
         // Windows and tables that read this one are added later, so their upkeep runs before the state changes.
         graph.with_parts(|parts| parts.upkeep.insert(0, Box::new(operator.clone())));
@@ -283,6 +284,12 @@ impl<'g, K: Key, R: Value> MaterializedTable<'g, K, R> {
     /// ```
     pub fn hidden(self) -> Self {
         MaterializedTable { place: self.place.hidden(), ..self }
+    }
+
+    /// Like [`DStream::key_forms`].
+    #[doc(hidden)]
+    pub fn key_forms(&self) -> super::KeyForms {
+        self.operator.forms.clone()
     }
 }
 

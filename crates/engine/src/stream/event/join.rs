@@ -9,6 +9,7 @@ use super::EventStream;
 use super::rules::{CallOf, Holds, Rules};
 use super::watermarks::ms;
 use crate::rdd::{Key, Value};
+use crate::stream::KeyForms;
 use crate::stream::outside::{Show, json};
 use crate::stream::state::{Part, Timeline};
 
@@ -70,6 +71,18 @@ impl<'g, K: Key, V: Value> EventStream<'g, (K, V)> {
         after: Duration,
     ) -> EventStream<'g, (K, (V, Option<W>))> {
         self.pairs(name, right, before, after, true)
+    }
+
+    /// Like [`DStream::key_forms`](crate::stream::DStream::key_forms).
+    #[doc(hidden)]
+    pub fn key_forms(&self) -> KeyForms {
+        self.records.key_forms(|(_, (key, _))| key)
+    }
+
+    /// Like [`Graph::joins_keys`](crate::stream::Graph::joins_keys), with this stream as the left side.
+    #[doc(hidden)]
+    pub fn joins_keys(&self, place: &str, right: KeyForms) {
+        self.records.graph.joins_keys(place, [self.key_forms(), right]);
     }
 
     fn pairs<W: Value>(

@@ -34,6 +34,9 @@ doubts! {
     CHANGED_KEY_TYPE "changed_key_type": Stops,
         "After a start, the keys of an operator have another type than its stored ones, so they do not find their states.",
         python: "Convert the keys to their former type, or give the operator a new name.";
+    UNLIKE_KEYS "unlike_keys": Stops,
+        "The first keys on the two sides of a join have no type in common, as with `7` and `\"7\"`, so no record finds a partner.",
+        python: "Convert the keys of one side. If that is a table, give it and its source new names.";
     UNDECODED_STATE "undecoded_state": Stops,
         "A migration gets the plain value of an object whose decoding raises an exception.",
         python: "Keep the old members of an `Enum`, and let `decode` take old values.";
