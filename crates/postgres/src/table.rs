@@ -28,12 +28,15 @@ const COLUMNS: &str = "SELECT a.attname, b.types, b.is_array, a.attgenerated <> 
                        a.attnotnull, a.atthasdef \
                        OR a.attidentity <> '', \
                        EXISTS (SELECT FROM pg_range WHERE rngtypid = ANY (b.types)) AS is_range, \
-                       CASE WHEN a.atttypid = 'numeric'::regtype AND a.atttypmod >= 4 \
-                       THEN (((a.atttypmod - 4) & 2047) # 1024) - 1024 END AS scale, a.attnum \
-                       FROM pg_attribute a, LATERAL (WITH RECURSIVE nested (id, is_element) AS (SELECT \
-                       a.atttypid, false UNION ALL SELECT coalesce(nullif(t.typbasetype, 0), t.typelem), t.typcategory = 'A' FROM \
+                       CASE WHEN 'money'::regtype = ANY (b.types) THEN scale(0::money::numeric) \
+                       WHEN 'numeric'::regtype = ANY (b.types) AND b.modifier >= 4 \
+                       THEN (((b.modifier - 4) & 2047) # 1024) - 1024 END AS scale, a.attnum, b.modifier \
+                       FROM pg_attribute a, LATERAL (WITH RECURSIVE nested (id, is_element, modifier) AS (SELECT \
+                       a.atttypid, false, a.atttypmod UNION ALL SELECT coalesce(nullif(t.typbasetype, 0), t.typelem), \
+                       t.typcategory = 'A', t.typtypmod FROM \
                        nested JOIN pg_type t ON t.oid = id WHERE t.typbasetype <> 0 OR t.typcategory = 'A') SELECT array_agg(id) AS \
-                       types, bool_or(is_element) AS is_array FROM nested) b WHERE a.attrelid = to_regclass($1) AND a.attnum > 0 \
+                       types, bool_or(is_element) AS is_array, max(modifier) AS modifier FROM nested) b \
+                       WHERE a.attrelid = to_regclass($1) AND a.attnum > 0 \
                        AND NOT a.attisdropped ORDER BY a.attnum";
 /// Describes a table. `COPY` works neither under row security, nor for a view without a trigger `INSTEAD OF INSERT`.
 const TABLE: &str = "SELECT format('%I.%I', nspname, relname), row_security_active(c.oid) OR relkind = 'v' AND NOT EXISTS (SELECT FROM \
@@ -95,8 +98,10 @@ pub(crate) struct Column {
     pub(crate) has_default: bool,
     /// Its type, and those within its domains and arrays.
     pub(crate) types: Vec<u32>,
-    /// The number of decimal places to which a `numeric` rounds.
+    /// The number of decimal places to which a `numeric` or `money` rounds.
     pub(crate) scale: Option<i32>,
+    /// The same for the seconds of a time.
+    pub(crate) time_places: usize,
     /// The program has named it in `optional_columns`.
     pub(crate) is_optional: bool,
 }
@@ -151,6 +156,8 @@ impl Table {
             has_default: row.get(5),
             types: row.get(1),
             scale: row.get("scale"),
+            // An interval has its fields in the upper half. Without a modifier, all bits are set.
+            time_places: usize::from(row.get::<_, i32>("modifier") as u16).min(6),
             is_optional: options.optional_columns.contains(&row.get(0)),
         };
         let columns = Vec::from_iter(rows.iter().map(column));
@@ -446,6 +453,7 @@ mod tests {
             let [is_generated, is_not_null, has_default, is_optional] = [false; 4];
             let column = Column {
                 scale: None,
+                time_places: 6,
                 types: Default::default(),
                 name: String::new(),
                 form,

@@ -5,7 +5,7 @@ use std::slice::Iter;
 
 use millpond_connector::Doubt;
 use millpond_connector::doubt::Doubts;
-use millpond_connector::texts::is_rounded;
+use millpond_connector::texts::{is_finer, is_rounded};
 use serde::Deserialize;
 use serde::de::IgnoredAny;
 use tokio_postgres::types::Type;
@@ -89,8 +89,9 @@ pub(crate) fn write(
     if marks.contains(&mark::LOSSY) && !column.is_array {
         guesses.add(Doubt::NAN_AS_NULL, "given JSON, which has null for NaN and infinity");
     }
-    if column.scale.is_some_and(|scale| places(value) > Some(scale.into())) {
-        guesses.add(Doubt::CUT_DECIMAL, "a numeric with a scale, which rounds its values");
+    let mut numbers = value.split(|byte| b"[]{},\"".contains(byte));
+    if column.scale.is_some_and(|scale| numbers.any(|number| places(number) > Some(scale.into()))) {
+        guesses.add(Doubt::CUT_DECIMAL, "a number with a scale, which rounds its values");
     }
     let count = |mark| Some(marks.iter().filter(|letter| **letter == mark).count()).filter(|count| *count > 0);
     // The mark of a list's type is its first.
@@ -153,6 +154,13 @@ fn has_offset(text: &str) -> bool {
     }
 }
 
+/// Returns whether a text has a time of day other than zero.
+fn is_after_midnight(text: &str) -> bool {
+    let Some(colon) = text.find(':') else { return false };
+    let time = text.bytes().skip(colon.saturating_sub(2)).skip_while(|byte| !byte.is_ascii_digit());
+    time.take_while(|byte| byte.is_ascii_digit() || b":.".contains(byte)).any(|byte| byte > b'0' && byte != b':')
+}
+
 /// What the text of a value, or of an element, stands for.
 #[derive(Clone, Copy, PartialEq)]
 enum Shape {
@@ -197,7 +205,11 @@ impl Writer<'_> {
                 serde_json::to_string(text).or(Err(Stays))
             }
             Form::Bytes => self.bytes(text, shape),
-            Form::Interval => self.interval(text, shape == Shape::List),
+            Form::Interval => {
+                let span = self.interval(text, shape == Shape::List);
+                self.check_seconds(span.as_deref().unwrap_or(text));
+                span
+            }
             Form::Json if shape == Shape::List && self.column.is_array => {
                 self.guesses
                     .add(Doubt::LIST_AS_DIMENSION, "an array of JSON, which takes a list for another dimension");
@@ -289,10 +301,21 @@ impl Writer<'_> {
             self.guesses
                 .add(Doubt::DROPPED_OFFSET, "a time without a zone, so Postgres drops the offsets of its values");
         }
+        if !self.column.types.contains(&Type::DATE.oid()) {
+            self.check_seconds(text);
+        } else if !has_offset(text) && is_after_midnight(text) {
+            self.guesses.add(Doubt::CUT_TIME, "a date, so Postgres drops the time of day");
+        }
         // The name of a zone follows the offset: `+01:00[Europe/Berlin]`.
         match text.split_once('[') {
             Some((time, zone)) if !time.is_empty() && zone.ends_with(']') => Ok(time.into()),
             _ => Err(Stays),
+        }
+    }
+
+    fn check_seconds(&mut self, time: &str) {
+        if is_finer(time, self.column.time_places) {
+            self.guesses.add(Doubt::CUT_TIME, "less precise than its values, and rounds their seconds");
         }
     }
 

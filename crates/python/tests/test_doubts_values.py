@@ -198,6 +198,19 @@ def test_cut_decimal(sink, rig):
     assert rig.writes(target, {"v": Decimal("1.2300")})(edition=2) == ([], {"v": Decimal("1.23")})
 
 
+@pytest.mark.parametrize("column", ["{domain}", "money", "numeric(6, 2)[]", "{domain}[]"])
+def test_cut_decimal_in_postgres(column, rig, server):
+    domain = "euros_" + uuid4().hex[:8]
+    psql(server, f"CREATE DOMAIN {domain} AS numeric(6, 2)")
+    target = rig.table("v " + column.format(domain=domain))
+
+    def writes(amount):
+        return rig.writes(target, {"v": [Decimal(100), None, Decimal(amount)] if "[]" in column else Decimal(amount)})
+
+    rounded = refused("cut_decimal", "out:v", writes("1.239"))
+    assert writes("1.2400")(edition=2) == ([], rounded)
+
+
 @pytest.mark.parametrize("sink", ["float8", "bigint", "delta"])
 def test_duration_as_number(sink, rig):
     target, place, wanted = {

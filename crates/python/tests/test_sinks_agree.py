@@ -32,6 +32,7 @@ from table_of_types import (
 )
 from test_changes import psql
 from test_connectors import create, produce
+from test_doubts_times import CUT, FINE, Paid, PaidModel
 from test_doubts_values import Measure, MeasureModel, changed, refused, rig  # noqa: F401
 from test_lake import read
 from test_mirrors import kept, wait
@@ -148,6 +149,37 @@ def test_a_duration_takes_the_unit_of_its_field_in_avro(rig, avro):
     fields |= {"optional": ["null", fields["ms"]]}
     wanted = dict.fromkeys(fields, time(0, 0, 9)) | {"span": timedelta(seconds=9), "plain": 9_000_000}
     assert rig.writes(avro(**fields), dict.fromkeys(fields, timedelta(seconds=9)))() == ([], wanted)
+
+
+@pytest.mark.parametrize(
+    ("field", "value", "wanted"),
+    [
+        (logical("long", "timestamp-millis"), CUT, CUT.replace(microsecond=123000)),
+        (["null", logical("int", "time-millis")], CUT.time(), time(13, 0, 14, 123000)),
+        (DURATION, timedelta(microseconds=1500), timedelta(milliseconds=1)),
+    ],
+)
+def test_a_coarser_field_of_avro_is_doubted(field, value, wanted, rig, avro):
+    assert refused("cut_time", "out", rig.writes(avro(v=field), {"v": value})) == {"v": wanted}
+    assert rig.writes(avro(v=field), {"v": wanted})(edition=2) == ([], {"v": wanted})
+
+
+@dataclass
+class Unrelated:
+    other: int = 0
+
+
+def test_the_nanoseconds_of_protobuf_are_doubted_where_a_class_takes_them(rig, protobuf, brokers, url):
+    def source_of(field, value):
+        _, message = rig.writes(protobuf(f"google.protobuf.{field} v = 1;", lambda message: message), {"v": value})(edition=2)
+        return mp.KafkaSource(brokers, message.topic(), registry=mp.SchemaRegistry(url))
+
+    times, spans = source_of("Timestamp", FINE), source_of("Duration", {"seconds": 1, "nanos": 1})
+    for cls, wanted in (Paid, Paid(CUT)), (PaidModel, PaidModel(v=CUT)), (dict, {"v": CUT}):
+        assert refused("cut_time", "in", rig.reads(lambda _: times, cls)) == wanted
+    assert refused("cut_time", "in", rig.reads(lambda _: spans, Call)) == Call(timedelta(seconds=1))
+    assert read_as(rig, 2, times, Unrelated) == [Unrelated()]
+    assert read_as(rig, 2, spans, Parts) == [Parts({"seconds": 1, "nanos": 1})]
 
 
 def test_the_duration_of_avro_refuses_a_negative_one(rig, avro):

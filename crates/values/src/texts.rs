@@ -17,6 +17,12 @@ pub fn has_short_year(date: &str) -> bool {
     matches!(date.trim_start().find('-'), Some(1..=3))
 }
 
+/// Returns whether the seconds in the text of a time need more decimal places than these.
+pub fn is_finer(time: &str, places: usize) -> bool {
+    let fraction = time.split_once(':').and_then(|(_, rest)| rest.split_once('.')).unwrap_or_default().1;
+    fraction.bytes().take_while(u8::is_ascii_digit).skip(places).any(|digit| digit != b'0')
+}
+
 /// Returns whether a float with this many bits of mantissa would round an integer.
 #[inline]
 pub fn is_rounded(magnitude: u128, bits: u32) -> bool {

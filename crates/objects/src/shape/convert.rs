@@ -12,7 +12,7 @@ use arrow_schema::{DataType, Field, FieldRef};
 use chrono::{DateTime, NaiveDateTime, NaiveTime, Utc};
 use millpond_connector::doubt::Doubts;
 use millpond_connector::remedy::LOCAL_TIMESTAMP;
-use millpond_connector::texts::has_short_year;
+use millpond_connector::texts::{has_short_year, is_finer};
 use millpond_connector::{Doubt, Error, ErrorKind, Result};
 use uuid::Uuid;
 
@@ -66,6 +66,13 @@ impl Conversion<'_> {
         let text = |row| column.as_string::<i32>().value(row);
         let dated = |row| Some(text(row)).filter(|text| self.is_committed || !has_short_year(text));
         let nulls = column.nulls().cloned();
+        if let (Some(texts), DataType::Time64(_) | DataType::Timestamp(..), false) =
+            (column.as_string_opt::<i32>(), self.to.data_type(), self.is_committed)
+        {
+            let cut = texts.iter().flatten().filter(|text| is_finer(text, 6)).count() as u64;
+            let detail = format_args!("column `{}` keeps microseconds", self.name);
+            Doubts::here().part(self.name).raise(Doubt::CUT_TIME, cut, detail)?;
+        }
         match (self.declared.data_type(), self.to.data_type()) {
             (DataType::List(declared), DataType::List(to)) => {
                 let list = column.as_list();

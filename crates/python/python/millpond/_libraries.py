@@ -11,7 +11,7 @@ from collections.abc import Callable, Iterable, Iterator, Mapping
 from decimal import Decimal
 from typing import Annotated, Any
 
-from millpond import _codec, _types
+from millpond import _codec, _times, _types
 
 # A double keeps 15 digits.
 _MAY_BE_ROUNDED = re.compile(r"[\d.]{17}|\d{16}|[eE]-0*[1-9]\d\d")
@@ -85,7 +85,7 @@ def parser_of_text(annotation: Any, module: str | None = None) -> Callable[[str]
                 raise
         return read(by_value)
 
-    return parse
+    return (lambda text: _times.checked(parse(text), text)) if any(map(_times.is_time, parts)) else parse
 
 
 def _renamed(cls: Any) -> dict[str, str]:

@@ -17,7 +17,7 @@ from decimal import Decimal
 from typing import Annotated, Any, Literal
 from uuid import UUID
 
-from millpond import _codec, _doubts, _libraries, _loss, _types
+from millpond import _codec, _doubts, _libraries, _loss, _times, _types
 from millpond._libraries import Number
 from millpond.errors import _Document, _Malformed, _says_later
 
@@ -165,6 +165,8 @@ class Parser:
             return _literal(annotation, where)
         if origin in _SCALARS or _codec.is_text_class(origin):
             self.needs_text |= origin is Decimal
+            if origin in (datetime, time):
+                return _time(origin, where)
             return _duration(where) if origin is timedelta else _scalar(origin, where)
         if isinstance(origin, enum.EnumMeta):
             members: dict[str, Any] = dict(origin.__members__)
@@ -372,6 +374,18 @@ def _scalar(cls: Any, where: str) -> Parse:
             return convert(value)
         except (ArithmeticError, LookupError, TypeError, ValueError) as error:
             raise ValueError(f"{where} must be a {cls.__name__}, but it is {value!r:.100}") from error
+
+    return parse
+
+
+def _time(cls: type, where: str) -> Parse:
+    convert, is_finer = _scalar(cls, where), _times.FINER.search
+
+    def parse(value: Any) -> Any:
+        made = convert(value)
+        if made is not value and is_finer(value):
+            _times.doubt()
+        return made
 
     return parse
 

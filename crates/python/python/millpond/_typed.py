@@ -13,7 +13,7 @@ from decimal import Decimal
 from typing import Any
 from uuid import UUID
 
-from millpond import _doubts, _libraries, _loss, _millpond, _omitted, _parse, _releases, _rows, _types
+from millpond import _codec, _doubts, _libraries, _loss, _millpond, _omitted, _parse, _releases, _rows, _times, _types
 from millpond._parse import Parse
 from millpond.errors import _Document, _Malformed, _Partial, _Twofold
 from millpond.records import KafkaInput
@@ -52,7 +52,11 @@ def _chosen(plain: Any, meant: Any, annotations: list[Any], parses: bool) -> Any
     if type(plain) is type(meant) is list:
         return list(map(part, range(len(plain))))
     if type(meant) is timedelta:
-        return meant if timedelta in wanted and type(plain) not in wanted else plain
+        if timedelta not in wanted or type(plain) in wanted:
+            return plain
+        if type(plain) is dict and plain.get("nanos", 0) % 1000:
+            _times.doubt()
+        return meant
     return meant if parses and wanted and not any(one in (type(plain), Any, object) for one in wanted) else plain
 
 
@@ -128,6 +132,14 @@ class Values(_parse.Parser):
         cls = typing.get_origin(self._annotation) or self._annotation
         return not _types.is_record(cls) or bool(_libraries._parts(self._annotation, column))
 
+    def fields(self) -> list[str] | None:
+        """Returns the fields of a record that its classes have, or None if it is read whole."""
+        classes = [typing.get_origin(one) or one for one in _libraries._alternatives([self._annotation]) if one is not type(None)]
+        if not all(map(_types.is_record, classes)):
+            return None
+        paths = [path for cls in classes for path, _ in _libraries._fields(cls)]
+        return [*(str(path[0]) for path in paths), *(name for cls in classes for name in _codec.fields_of(cls) or ())]
+
     def _take_names(self, value: Any) -> None:
         if type(value) is dict:
             self._current.names[id(value)] = value.pop(_NAME, None)
@@ -194,7 +206,7 @@ class Values(_parse.Parser):
                 is_long = _LONG.search(_libraries.dumps(value))
             except TypeError:
                 _libraries.with_changes(value, [annotation], _unrounded)
-                return convert(_libraries.with_changes(value, [annotation], _libraries._enum_value))
+                return _times.checked(convert(_libraries.with_changes(value, [annotation], _libraries._enum_value)), repr(value))
             return of_json(_libraries.with_changes(value, [annotation], _unrounded) if is_long else value)
 
         return parse
@@ -225,6 +237,7 @@ class Parser:
             "has_named_key": keys is not None and _types.is_record(keys._annotation),
             "key_format": keys and keys.format,
             "value_format": values.format,
+            "value_fields": values.fields(),
             "with_names": values.needs_names,
         }
 

@@ -101,7 +101,9 @@ fn values(array: &ArrayRef) -> Result<Vec<Datum>> {
         let counts = convert(to(wanted)?, Int64)?;
         each(&|row| {
             let count = counts.as_primitive::<Int64Type>().value(row).into();
-            let time = datum::datum(&Value::Time(Time { kind, count, unit_ns }), false);
+            let time = Value::Time(Time { kind, count, unit_ns });
+            datum::doubt_times(&time, None);
+            let time = datum::datum(&time, false);
             time.as_i64()
                 .map_or(Ok(time), |_| Err(program("a time is outside of Python's years 1 to 9999. Cast it to text")))
         })

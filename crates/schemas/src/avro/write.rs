@@ -171,7 +171,8 @@ impl Writer<'_> {
             (Type::Uuid(UuidSchema::String), _) => id().and_then(|id| self.bytes(id.to_string().as_bytes(), None)),
             (Type::Uuid(_), _) => id().and_then(|id| self.bytes(id.as_bytes(), size_of(of))),
             (Type::Duration(_), Value::Duration(ns @ 0..)) => {
-                let parts = [0, ns / i128::from(Time::DAY), ns % i128::from(Time::DAY) / i128::from(Time::MILLISECOND)];
+                let parts =
+                    [0, ns / i128::from(Time::DAY), Time::units(ns % i128::from(Time::DAY), Time::MILLISECOND)?];
                 parts
                     .into_iter()
                     .try_for_each(|part| u32::try_from(part).ok().map(|part| self.out.extend(part.to_le_bytes())))

@@ -2,6 +2,7 @@
 
 use super::{Mismatch, Outcome, Time, TimeKind, Value, deeper};
 use crate::datum::{Datum, Reader, Token, Writer};
+use crate::doubt::{Doubt, Doubts};
 use crate::rules::Rules;
 
 /// The key under which `millpond._typed` finds the name of a record.
@@ -23,6 +24,22 @@ pub fn datum(value: &Value<'_>, with_names: bool) -> Datum {
     to.form = 1;
     write(value, &mut to);
     to.writer.finish()
+}
+
+/// Raises a doubt if the datum of a value would lack the last digits of a time. Of a record, only `fields` count, if there are any.
+pub fn doubt_times(value: &Value<'_>, fields: Option<&[String]>) {
+    match value.plain() {
+        Value::Time(time) if time.unit_ns == 1 && time.count % i128::from(Time::MICROSECOND) != 0 => {
+            Doubts::here().note(Doubt::CUT_TIME, 1, "a time is finer than the microseconds that Python has");
+        }
+        Value::List(parts) => parts.iter().for_each(|part| doubt_times(part, None)),
+        Value::Variant(_, inner) => doubt_times(inner, fields),
+        Value::Map(parts) | Value::Record(_, parts) => {
+            let is_read = |name: &str| fields.is_none_or(|fields| fields.iter().any(|field| field == name));
+            parts.iter().filter(|(name, _)| is_read(name)).for_each(|(_, part)| doubt_times(part, None));
+        }
+        _ => {}
+    }
 }
 
 struct Output {

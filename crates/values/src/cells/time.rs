@@ -2,7 +2,8 @@
 
 use chrono::{DateTime, NaiveDate, NaiveDateTime, NaiveTime};
 
-use super::{Outcome, Value};
+use super::{Mismatch, Outcome, Value};
+use crate::Doubt;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum TimeKind {
@@ -59,13 +60,21 @@ impl Time {
         })
     }
 
-    /// Takes an integer as a number of units. What is finer than the unit is cut off.
+    /// Returns the whole units in some nanoseconds. A rest is a doubt.
+    pub fn units(ns: i128, unit_ns: i64) -> Outcome<i128> {
+        if ns % i128::from(unit_ns) != 0 {
+            Doubt::CUT_TIME.raise("a time is finer than the unit of its field").map_err(Mismatch::new)?;
+        }
+        Ok(ns.div_euclid(unit_ns.into()))
+    }
+
+    /// Takes an integer as a number of units.
     pub fn of(value: &Value<'_>, (kind, unit_ns): (TimeKind, i64)) -> Outcome<Time> {
         if let Some(ns) = value.duration_ns() {
-            let is_of_day = kind == TimeKind::OfDay && (0..Time::DAY.into()).contains(&ns);
-            return is_of_day
-                .then(|| Time { kind, count: ns / i128::from(unit_ns), unit_ns })
-                .ok_or_else(|| Value::Duration(ns).is_no("a date or a time"));
+            if kind != TimeKind::OfDay || !(0..Time::DAY.into()).contains(&ns) {
+                return Err(Value::Duration(ns).is_no("a date or a time"));
+            }
+            return Ok(Time { kind, count: Time::units(ns, unit_ns)?, unit_ns });
         }
         if let Some(count) = value.int() {
             return Ok(Time { kind, count, unit_ns });
@@ -85,7 +94,7 @@ impl Time {
         let time =
             time.ok().filter(|_| !crate::texts::has_short_year(&text)).ok_or_else(|| value.is_no(wanted))?.and_utc();
         let ns = i128::from(time.timestamp()) * i128::from(Time::SECOND) + i128::from(time.timestamp_subsec_nanos());
-        Ok(Time { kind, count: ns.div_euclid(unit_ns.into()), unit_ns })
+        Ok(Time { kind, count: Time::units(ns, unit_ns)?, unit_ns })
     }
 }
 

@@ -23,8 +23,9 @@ doubts! {
         "A column of Parquet, Delta or Iceberg cuts off the digits of a decimal beyond its scale, or one of Postgres rounds them.",
         both: "Round the values, or give the column a larger scale.";
     CUT_TIME "cut_time": Stops,
-        "SQL computes with a time or a duration, and cuts off what is finer than a microsecond.",
-        rust: "Round the values to microseconds before the query.";
+        "A time or a duration loses its last digits: in SQL, in a column or a field of Avro with a coarser unit, or as a value of Python.",
+        rust: "Round the values first. If their last digits do not matter, allow the doubt.",
+        python: "Round the values before a sink, or annotate a field of JSON or CSV as `str`. If the last digits do not matter, allow the doubt.";
     DECIMAL_QUOTIENT "decimal_quotient": SafeDefault("divides as integers"),
         "SQL divides a `u64` as a decimal, because a constant or a signed number is involved.",
         rust: "Cast the `u64` to `bigint` or to `decimal`.";
