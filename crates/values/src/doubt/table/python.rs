@@ -36,7 +36,7 @@ doubts! {
         python: "Convert the keys to their former type, or give the operator a new name.";
     UNLIKE_KEYS "unlike_keys": Stops,
         "The first keys on the two sides of a join have no type in common, as with `7` and `\"7\"`, so no record finds a partner.",
-        python: "Convert the keys of one side. If that is a table, give it and its source new names.";
+        python: "Convert the keys of one side, and give new names to the windows and tables that hold its former keys, and to the source of such a table. If a side has keys of several types, allow the doubt.";
     UNDECODED_STATE "undecoded_state": Stops,
         "A migration gets the plain value of an object whose decoding raises an exception.",
         python: "Keep the old members of an `Enum`, and let `decode` take old values.";
