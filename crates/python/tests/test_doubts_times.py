@@ -57,7 +57,17 @@ def test_nanoseconds_in_a_time_of_day(rig):
 
 
 def test_a_text_and_an_unread_field_keep_their_nanoseconds(rig):
-    assert reading(rig, Note, f'{{"v": "{FINE}", "unread": "{FINE}"}}')(edition=2) == ([], Note(v=FINE))
+    text = f'{{"v": "{FINE}", "unread": "{FINE}", "at": "{WHOLE}"}}'
+    assert reading(rig, Note, text)(edition=2) == ([], Note(v=FINE, at=CUT))
+
+
+class Call(msgspec.Struct, rename="camel"):
+    hold_time: timedelta
+
+
+def test_nanoseconds_in_a_duration(rig):
+    run = reading(rig, Call, '{"holdTime": "PT1.000000001S"}')
+    assert refused("cut_time", "in", run) == Call(timedelta(seconds=1))
 
 
 @pytest.mark.parametrize(

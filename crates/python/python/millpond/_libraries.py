@@ -85,7 +85,13 @@ def parser_of_text(annotation: Any, module: str | None = None) -> Callable[[str]
                 raise
         return read(by_value)
 
-    return (lambda text: _times.checked(parse(text), text)) if any(map(_times.is_time, parts)) else parse
+    def parse_times(text: str) -> Any:
+        made = parse(text)
+        if _times.FINER.search(text):
+            rewritten(text, _times.checked)
+        return made
+
+    return parse_times if any(map(_times.is_time, parts)) else parse
 
 
 def _renamed(cls: Any) -> dict[str, str]:

@@ -206,7 +206,10 @@ class Values(_parse.Parser):
                 is_long = _LONG.search(_libraries.dumps(value))
             except TypeError:
                 _libraries.with_changes(value, [annotation], _unrounded)
-                return _times.checked(convert(_libraries.with_changes(value, [annotation], _libraries._enum_value)), repr(value))
+                made = convert(_libraries.with_changes(value, [annotation], _libraries._enum_value))
+                if _times.FINER.search(repr(value)):
+                    _libraries.with_changes(value, [annotation], _times.checked)
+                return made
             return of_json(_libraries.with_changes(value, [annotation], _unrounded) if is_long else value)
 
         return parse
