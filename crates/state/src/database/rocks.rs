@@ -435,6 +435,8 @@ impl RocksTableFile<'_> {
     /// Adds a row. Keys must be in ascending order. `None` removes the key.
     pub(crate) fn put(&mut self, key: &[u8], value: Option<&[u8]>) -> Result<()> {
         if self.writer.is_none() {
+            // Counting the comparisons of keys takes a tenth of the time.
+            rocksdb::perf::set_perf_stats(rocksdb::PerfStatsLevel::Disable);
             let writer = SstFileWriter::create(self.options);
             writer.open(&self.path).map_err(|error| Error::database("create a table file", &self.path, error))?;
             self.writer = Some(writer);
