@@ -4,6 +4,7 @@ use std::io::{BufWriter, Write};
 
 use millpond_connector::error::Result;
 use millpond_connector::log::BatchPlan;
+use millpond_connector::time::BatchTime;
 use millpond_wal::durable::{failed, rename};
 
 use super::Driver;
@@ -14,15 +15,18 @@ use crate::orders::{GivenOrder, Order, RECORDS_FILE};
 const SHOWN_BYTES: usize = 1000;
 
 impl Driver {
-    /// Carries out an order to list, if there is one and a batch with records waits.
-    pub(super) fn list_records(&mut self) {
+    /// Carries out an order to list, if there is one and a batch with records waits, or one has failed.
+    pub(super) fn list_records(&mut self, failed: Option<BatchTime>) {
         let machine = &self.machine;
         // Without cursors, a start does not know how far the last one has come.
         let (committed, begun) = match self.has_cursors() {
             true => (machine.committed, machine.computing.unwrap_or(machine.computed)),
             false => (self.fixed_until(), machine.planned),
         };
-        let waiting = || self.journal.plans.iter().filter(|plan| plan.last > committed && plan.records() > 0);
+        let is_listed = |plan: &BatchPlan| {
+            plan.records() > 0 || Some(plan.last) == failed || !self.answered_calls(plan.last).is_empty()
+        };
+        let waiting = || self.journal.plans.iter().filter(|plan| plan.last > committed && is_listed(plan));
         let Some(last) = waiting().next().map(|first| first.last.max(begun)) else {
             return;
         };
@@ -39,25 +43,22 @@ impl Driver {
         }
     }
 
+    pub(super) fn answered_calls(&self, batch: BatchTime) -> Vec<(String, String, Vec<u8>)> {
+        self.contacts.outside.answered_calls(&self.journal.plans.answers(batch))
+    }
+
     fn write_list(&mut self, plans: &[BatchPlan]) -> Result<()> {
         let path = self.state.directory.path().join(RECORDS_FILE);
         let (new, cannot) = (path.with_extension("new"), |error| failed("write", &path, error));
         path.parent().map_or(Ok(()), std::fs::create_dir_all).map_err(cannot)?;
         let (mut file, mut written) = (BufWriter::new(std::fs::File::create(&new).map_err(cannot)?), Ok(()));
-        let text = |bytes: &Vec<u8>| String::from_utf8_lossy(&bytes[..bytes.len().min(SHOWN_BYTES)]).into_owned();
         for (plan, of) in plans.iter().flat_map(|plan| plan.sources.iter().map(move |of| (plan, of))) {
             let source = self.inputs.sources.iter_mut().find(|source| **source.name() == *of.source);
             let Some(source) = source.filter(|_| of.plan.records > 0) else { continue };
             let list = || {
                 source.list(&of.plan, &mut |record| {
-                    let line = serde_json::json!({
-                        "batch": plan.last.as_ms(),
-                        "source": of.source,
-                        "origin": record.origin,
-                        "bytes": record.value.as_ref().map_or(0, Vec::len),
-                        "key": record.key.as_ref().map(text),
-                        "value": record.value.as_ref().map(text),
-                    });
+                    let line =
+                        line_of(plan, &of.source, &record.origin, record.key.as_deref(), record.value.as_deref());
                     if written.is_ok() {
                         written = writeln!(file, "{line}");
                     }
@@ -65,7 +66,31 @@ impl Driver {
             };
             plan_rules::of(plan)?.0.apply(list).0?;
         }
+        for plan in plans {
+            for (operator, id, outcome) in self.answered_calls(plan.last) {
+                let line = line_of(plan, &operator, &id, None, Some(&outcome));
+                written = written.and_then(|()| writeln!(file, "{line}"));
+            }
+        }
         written.and_then(|()| file.flush()).map_err(cannot)?;
         rename(&new, &path)
     }
+}
+
+fn line_of(
+    plan: &BatchPlan,
+    source: &str,
+    origin: &str,
+    key: Option<&[u8]>,
+    value: Option<&[u8]>,
+) -> serde_json::Value {
+    let text = |bytes: &[u8]| String::from_utf8_lossy(&bytes[..bytes.len().min(SHOWN_BYTES)]).into_owned();
+    serde_json::json!({
+        "batch": plan.last.as_ms(),
+        "source": source,
+        "origin": origin,
+        "bytes": value.map_or(0, <[u8]>::len),
+        "key": key.map(text),
+        "value": value.map(text),
+    })
 }

@@ -105,10 +105,13 @@ impl Driver {
     /// An order does not fit the program. It is closed, so that the next start runs without it.
     pub(super) fn take_orders(&mut self, unplanned: &mut Vec<(BlockId, String)>) -> Result<()> {
         self.on_call.open = self.all_orders()?.into_iter().filter(|given| given.outcome.is_none()).collect();
-        if let Some(number) =
-            self.on_call.open.iter().position(|given| given.order == Order::Replan && !self.has_expired(given))
-        {
-            self.on_call.open[number].outcome = Some(self.replan(unplanned)?);
+        let replan =
+            self.on_call.open.iter().position(|given| given.order == Order::Replan && !self.has_expired(given));
+        if replan.is_some() || self.on_call.open.iter().any(|given| self.gives_up_answered_call(given)) {
+            let outcome = self.replan(unplanned)?;
+            if let Some(number) = replan {
+                self.on_call.open[number].outcome = Some(outcome);
+            }
             self.inputs.continue_after(&self.journal.plans, &self.journal.manifest);
         }
         let (planned, outside) = (self.journal.planned(), self.contacts.outside.clone());
@@ -121,8 +124,11 @@ impl Driver {
                 Order::Seek { source, partition, to } if is_due => self.inputs.seek(source, partition.as_deref(), *to),
                 Order::Skip { source, .. } if is_due && !outside.obeys(source) => self.inputs.find(source).map(drop),
                 Order::Forget { operator, .. } if is_due && !outside.obeys(&format!("{operator}{FORGOTTEN}")) => {
+                    let others = Vec::from_iter(outside.obeying(FORGOTTEN).iter().map(|name| format!("`{name}`")));
+                    let others =
+                        if others.is_empty() { String::new() } else { format!(". These do: {}", listed(others)) };
                     Err(Error::configuration(format!(
-                        "no operator `{operator}` keeps a state or a collection for each key"
+                        "no operator `{operator}` keeps a state or a collection for each key{others}"
                     )))
                 }
                 _ => Ok(()),
@@ -139,6 +145,13 @@ impl Driver {
             self.on_call.open.push(given);
         }
         Ok(())
+    }
+
+    /// Returns whether an order names a call whose outcome is in a plan that no sink has. Only a new plan can have another.
+    fn gives_up_answered_call(&self, given: &GivenOrder) -> bool {
+        let (Order::Skip { source, record }, false) = (&given.order, self.has_expired(given)) else { return false };
+        let mut calls = self.journal.plans.after(self.fixed_until()).flat_map(|plan| self.answered_calls(plan.last));
+        calls.any(|(of, id, _)| (&of, &id) == (source, record))
     }
 
     /// If the start has found no failed plan, orders to skip end with the plan that has all the input which waited then.
@@ -158,7 +171,7 @@ impl Driver {
             return;
         }
         if self.on_call.looked.replace((now, committed)).is_none_or(|(_, before)| before == committed) {
-            self.list_records();
+            self.list_records(None);
         }
         if !self.on_call.open.is_empty() {
             // The next start reports an order that cannot be read.
@@ -281,7 +294,7 @@ impl Driver {
     }
 
     pub(super) fn advise_to_skip(&mut self, batch: BatchTime) {
-        self.list_records();
+        self.list_records(Some(batch));
         let can_skip =
             self.contacts.unlogged.contains_key(&batch) || !self.contacts.outside.with_due_calls().is_empty();
         let Some(plan) = self.journal.plans.get(batch).filter(|plan| plan.records() > 0 || can_skip) else { return };

@@ -1,7 +1,7 @@
 //! Adds a keyed operator over event time to a graph, with its state and the origins of its watermark.
 
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
-use std::sync::{Arc, OnceLock};
+use std::sync::{Arc, OnceLock, PoisonError};
 
 use millpond_connector::codec;
 use millpond_connector::doubt::{Doubt, Doubts};
@@ -19,7 +19,7 @@ use super::watermarks::Silences;
 use super::{EventStream, Trail};
 use crate::rdd::{Key, Rdd};
 use crate::stream::scope::Scope;
-use crate::stream::state::{Item, KeyedState, PageTable, Row, Stateful, Trees, Types, forgets, whole_rows};
+use crate::stream::state::{Item, KeyedState, PageTable, Row, ShowKey, Stateful, Trees, Types, forgets, whole_rows};
 use crate::stream::{BatchRun, DStream, Graph, Node};
 
 /// Merges records before the exchange, given the operator's name, the codec of its keys and the watermark before the batch.
@@ -282,5 +282,14 @@ fn schedule(graph: &Graph<'_>, name: &str) -> Arc<AtomicBool> {
 impl Graph<'_> {
     fn has_companion(&self, name: &str) -> bool {
         self.with_parts(|parts| parts.companions.iter().any(|(of, _)| of == name))
+    }
+}
+
+impl<T> EventStream<'_, T> {
+    /// Says how orders write the encoded keys of an operator that follows. It is public for the views of SQL.
+    #[doc(hidden)]
+    pub fn writes_keys(&self, operator: &str, show: Arc<ShowKey>) {
+        let outside = self.records.graph.outside();
+        outside.written_keys.lock().unwrap_or_else(PoisonError::into_inner).insert(operator.into(), show);
     }
 }

@@ -16,7 +16,7 @@ use serde::de::DeserializeOwned;
 use xxhash_rust::xxh3::xxh3_128;
 
 use super::{AfterCommit, DueCalls, Outside, each_batch, json};
-use crate::answers::Kind;
+use crate::answers::{Answers, Kind};
 use crate::calls::{
     Call, CallFailed, Calls, Job, Request, Sender, Signals, changed_type, decode_result, encode_failure, excusable,
     jobs,
@@ -271,6 +271,19 @@ impl<K: Key + Clone, R: Value> Effects<K, R> {
         let entries = Vec::from_iter(calls.iter().map(|((key, request), call)| (&key[..], &*call.id, &request[..])));
         self.outside.record(Kind::Requests, &self.name, time, write_entries(requests.shape().text(), &entries))?;
         Ok(calls)
+    }
+}
+
+impl Outside {
+    /// Returns the calls that have their outcomes in a batch: the operator, the id and the encoded outcome.
+    pub(crate) fn answered_calls(&self, answers: &Answers) -> Vec<(String, String, Vec<u8>)> {
+        let mut calls = Vec::new();
+        for section in answers.0.iter().filter(|section| section.kind == Kind::Outcomes && self.obeys(&section.part)) {
+            // A batch whose answers are damaged has failed.
+            let (_, entries) = read_entries(&section.bytes).unwrap_or_default();
+            calls.extend(entries.into_iter().map(|(_, id, result)| (section.part.clone(), id.into(), result.into())));
+        }
+        calls
     }
 }
 

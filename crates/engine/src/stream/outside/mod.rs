@@ -88,6 +88,8 @@ pub(crate) struct Outside {
     due: Mutex<Vec<String>>,
     /// What an order can name besides sources.
     obedient: Mutex<Vec<String>>,
+    /// How orders write the keys of operators that were made for the program.
+    pub(super) written_keys: Mutex<std::collections::HashMap<String, Arc<super::state::ShowKey>>>,
 }
 
 impl Outside {
@@ -101,6 +103,12 @@ impl Outside {
 
     pub(crate) fn obeys(&self, part: &str) -> bool {
         self.obedient.lock().unwrap_or_else(PoisonError::into_inner).iter().any(|known| known == part)
+    }
+
+    /// Returns the parts that obey and have this ending, without it.
+    pub(crate) fn obeying(&self, ending: &str) -> Vec<String> {
+        let parts = self.obedient.lock().unwrap_or_else(PoisonError::into_inner);
+        parts.iter().filter_map(|part| part.strip_suffix(ending)).map(String::from).collect()
     }
 
     /// Takes the orders for a part that no earlier attempt of the batch has carried out.

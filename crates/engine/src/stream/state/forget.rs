@@ -1,7 +1,7 @@
 //! Drops the state of a key by an order. It is recorded like a skipped record, so a replay drops it in the same batch.
 
 use std::any::Any;
-use std::sync::Arc;
+use std::sync::{Arc, PoisonError};
 
 use millpond_connector::codec;
 use millpond_connector::error::Result;
@@ -20,6 +20,9 @@ pub(crate) const FORGOTTEN: &str = "/forgotten";
 
 /// Shows a state as JSON.
 type ShowState = fn(&dyn Any) -> Option<Vec<u8>>;
+
+/// Shows an encoded key as an order names it.
+pub(crate) type ShowKey = dyn Fn(&[u8]) -> Result<Option<Json>> + Send + Sync;
 
 /// Gets an encoded key and a way to show its state, and says whether to drop that.
 pub(crate) type IsDropped<'a> = &'a mut dyn FnMut(&[u8], &dyn Fn() -> Option<Vec<u8>>) -> Result<bool>;
@@ -67,6 +70,8 @@ fn show_key<K: Key>(key: &[u8]) -> Result<Option<Json>> {
 
 fn obey(graph: &Graph<'_>, name: &Arc<str>, show_key: fn(&[u8]) -> Result<Option<Json>>, sweep: Sweep) {
     let (outside, part, operator) = (graph.outside(), format!("{name}{FORGOTTEN}"), name.clone());
+    let written = outside.written_keys.lock().unwrap_or_else(PoisonError::into_inner).remove(&**name);
+    let show_key = written.unwrap_or_else(|| Arc::new(show_key));
     graph.obey(
         &part.clone(),
         each_batch(name, move |run| {

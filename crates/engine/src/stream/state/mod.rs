@@ -32,7 +32,7 @@ use millpond_connector::error::{Error, ErrorKind, Result};
 use super::DStream;
 
 pub(crate) use batch::KeyedBatch;
-pub(crate) use forget::{FORGOTTEN, IsDropped, forgets, whole_rows};
+pub(crate) use forget::{FORGOTTEN, IsDropped, ShowKey, forgets, whole_rows};
 pub(crate) use heritage::{Heritage, Parent, Rows, Share};
 pub(crate) use initial::GivenStates;
 pub(crate) use key_types::KeyType;

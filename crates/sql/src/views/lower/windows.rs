@@ -3,13 +3,16 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use datafusion::arrow::datatypes::{DataType, TimeUnit};
+use datafusion::arrow::datatypes::{DataType, SchemaRef, TimeUnit};
+use datafusion::arrow::util::display::array_value_to_string;
 use datafusion::common::{exec_err, plan_err};
 use datafusion::error::Result;
 use millpond::event::{self, EventStream, Windowed};
 use millpond::milliseconds;
+use millpond_connector::codec;
 use millpond_state::hash;
 use serde::Serialize;
+use serde_json::Value as Json;
 
 use super::stateful::{Stage, or_fail};
 use super::{Facts, Flow, Lowering};
@@ -42,6 +45,20 @@ fn with_bounds(window: event::Window, cells: &[u8]) -> Row {
     [window.start_ms, window.end_ms].iter().for_each(|ms| row.push_number(&(i128::from(*ms) * 1000).to_be_bytes()));
     row.0.extend_from_slice(cells);
     row
+}
+
+/// Returns a key as an order names it: its only value, or a list of its values.
+fn as_written(columns: &SchemaRef, key: &Row) -> Result<Option<Json>> {
+    let mut values = Vec::new();
+    for column in arrays::to_batch(columns, std::iter::once(&**key))?.columns() {
+        let text = array_value_to_string(column, 0)?;
+        values.push(match column.data_type() {
+            _ if column.is_null(0) => Json::Null,
+            DataType::Utf8 | DataType::LargeUtf8 | DataType::Utf8View => text.into(),
+            _ => serde_json::from_str(&text).unwrap_or_else(|_| text.into()),
+        });
+    }
+    Ok(if values.len() == 1 { values.pop() } else { Some(values.into()) })
 }
 
 /// Removes the first cell of a row, which must have the time of its event.
@@ -87,6 +104,13 @@ impl<'g> Lowering<'_, 'g> {
                 or_fail(without_time(&row, time_ms, unit_ns)),
             )
         });
+        if !is_spread {
+            let columns = self.columns.schema(key);
+            rows.writes_keys(
+                &stage.name,
+                Arc::new(move |key| as_written(&columns, &codec::decode(key)?).map_err(failed)),
+            );
+        }
         match slide_ms {
             Some(slide_ms) => Ok((rows.sliding(milliseconds(size_ms), milliseconds(slide_ms)), stage)),
             None if is_spread => {

@@ -1,0 +1,91 @@
+"""No search finds what a sink refuses only in its commit, so an order must be able to name it."""
+
+import json
+from dataclasses import dataclass
+from datetime import date
+from decimal import Decimal
+
+import millpond as mp
+import pytest
+from test_long_life import Store, application, command, in_directory  # noqa: F401
+from test_mirrors import wait
+
+
+class Checked(Store):
+    def commit(self, new):
+        if "-1" in repr([record[-1] for record in new.records]):
+            raise ValueError("a check has failed")
+        return super().commit(new)
+
+
+def run(build, store, count, *pushed):
+    """Runs until the store has so many records."""
+    app, channel, records = application(edition=2, task_attempts=1)
+    build(app, records).sink("out", mp.TransactionalSink(lambda: store))
+    with app.start() as running:
+        for record in pushed:
+            channel.push_blocking(record)
+        wait(running, "the output", lambda: len(store.records) >= count)
+    return store.records
+
+
+def test_the_outcome_of_a_call_is_listed_and_given_up():
+    ids, store = {}, Checked()
+
+    async def charge(call):
+        assert ids.setdefault(call.key, call.id) == call.id
+        return call.request
+
+    def build(_, pairs):
+        outcomes = pairs.call_after_commit("charges", charge)
+        return outcomes.map(lambda pair: (pair[0].key, "failed" if isinstance(pair[1], mp.CallFailed) else pair[1]))
+
+    with pytest.raises(mp.TaskFailed, match="a check has failed"):
+        run(build, store, 2, ("ada", "7"), ("bob", "-1"))
+    command("records", "pond")
+    with pytest.raises(mp.TaskFailed, match="a check has failed"):
+        run(build, store, 2)
+    (refused,) = (line for line in map(json.loads, command("records", "pond").splitlines()) if "-1" in line["value"])
+    assert (refused["source"], refused["origin"]) == ("charges", ids["bob"])
+    command("skip", "pond", "charges", ids["bob"])
+    assert sorted(run(build, store, 2)) == [("ada", "7"), ("bob", "failed")]
+
+
+@dataclass
+class Sale:
+    shop: str
+    till: int
+    day: date
+    price: Decimal
+    sold: int
+
+
+def sale_of(fields) -> Sale:
+    return Sale(*fields)
+
+
+@pytest.mark.parametrize(
+    ("window", "columns", "key"),
+    [
+        ("tumble", "shop", "north"),
+        ("session", "till", "1"),
+        ("tumble", "shop, till, day", '["north", 1, "2026-05-06"]'),
+    ],
+)
+def test_a_view_forgets_the_window_of_a_key(window, columns, key):
+    query = f"select sum(price) as total from {window}(sales, sold, interval '1 second') group by {columns}, window_start"
+    store, day, noon = Checked(), date(2026, 5, 6), 1_778_068_800_000
+
+    def build(app, records):
+        sales = records.map(sale_of).event_time("sold", lambda sale: sale.sold, out_of_orderness=0, in_silence="stand_still")
+        app.allow("late_records", "totals")
+        return app.sql("totals", query, sales=sales).stream().map(lambda row: [row["total"]])
+
+    run(build, store, 0, ("north", 1, day, Decimal(-1), noon), ("south", 2, day, Decimal(7), noon))
+    with pytest.raises(mp.TaskFailed, match="a check has failed"):
+        run(build, store, 1, ("south", 2, day, Decimal(8), noon + 9000))
+    command("forget", "pond", "totals", key)
+    with pytest.raises(mp.ConfigurationError, match=r"These do: `totals\.sql-1-window`"):
+        run(build, store, 1)
+    command("forget", "pond", "totals.sql-1-window", key)
+    assert run(build, store, 1) == [[7]]
