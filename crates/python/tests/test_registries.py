@@ -269,7 +269,8 @@ def filled(message, order):
         elif field.is_repeated:
             getattr(message, field.name).append(str(field.number))
         else:
-            setattr(message, field.name, type(field.default_value)(field.number))
+            # Python's times have whole microseconds.
+            setattr(message, field.name, type(field.default_value)(field.number * (1000 if field.name == "nanos" else 1)))
     return message
 
 
