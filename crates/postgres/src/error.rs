@@ -16,11 +16,13 @@ pub(crate) fn failed(what: impl Into<String>, error: tokio_postgres::Error) -> E
 pub(crate) fn kind_of(code: &SqlState) -> ErrorKind {
     // The first two characters are the class of the error.
     match &code.code()[..2] {
-        // Rows that do not fit their columns, violate a constraint, are too large, or are refused by a trigger.
-        "21" | "22" | "23" | "44" | "54" | "P0" => ErrorKind::Program,
+        // The connection, the session, its transaction, the resources of the server, and those of other servers.
+        "08" | "0B" | "24" | "25" | "26" | "2D" | "34" | "3B" | "40" | "53" | "55" | "57" | "58" | "72" | "F0"
+        | "HV" | "XX" => ErrorKind::Retry,
         // Login, missing databases, tables, columns and privileges, and what the server does not support.
         "28" | "3D" | "3F" | "42" | "0A" => ErrorKind::Configuration,
-        _ => ErrorKind::Retry,
+        // Rows that do not fit their columns, violate a constraint, are too large, or are refused by a trigger, which can choose any class.
+        _ => ErrorKind::Program,
     }
 }
 

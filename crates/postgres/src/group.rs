@@ -119,8 +119,10 @@ impl Group {
                 session.on_one_server(|| Ok((Table::find(session, options, name)?, self.cursors.peek(session)?)))?;
             // Another kind of sink may have had this name.
             let remembered = serde_json::from_slice(&start.remembered).ok();
-            if let Some(used) = state.tables.remove(name).map(|known| known.used).or(remembered) {
-                table.used = used;
+            match (state.tables.remove(name), remembered) {
+                (Some(known), _) => table.continue_from(known),
+                (None, Some(used)) => table.used = used,
+                (None, None) => {}
             }
             state.tables.insert(name.to_owned(), table);
             Ok(cursors.remove(name))

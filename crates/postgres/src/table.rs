@@ -339,6 +339,11 @@ impl Table {
         Ok(())
     }
 
+    /// Keeps what was known before a recovery.
+    pub(crate) fn continue_from(&mut self, known: Table) {
+        (self.used, self.waiting.fitting) = (known.used, known.waiting.fitting);
+    }
+
     /// The transaction was committed.
     pub(crate) fn committed(&mut self) {
         if take(&mut self.is_locked) {

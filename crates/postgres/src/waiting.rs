@@ -30,6 +30,8 @@ pub(crate) struct Waiting {
     known: Part,
     /// The records whose columns were [assumed](Plan::is_assumed), with the columns that their values got.
     assumed: HashMap<Part, Vec<usize>>,
+    /// A record that has fitted the table. While it still does, one that does not is at fault itself.
+    pub(crate) fitting: Option<Part>,
 }
 
 /// Consecutive rows with the same parts.
@@ -105,12 +107,17 @@ impl Waiting {
                 options.table
             )));
         }
+        let plans = Vec::from_iter(records.iter().map(|(record, is_removal)| match is_removal {
+            true => Plan::of_removal(record, &known, columns, options),
+            false => Plan::new(record, &known, columns, options),
+        }));
+        let fitting = records.iter().zip(&plans).find(|((_, is_removal), plan)| !is_removal && plan.is_ok());
+        self.fitting = fitting.map(|((record, _), _)| record.clone()).or(self.fitting.take());
+        let mut plans = plans.into_iter().collect::<Result<Vec<_>, _>>().map_err(|why| {
+            let others_fit = self.fitting.iter().any(|other| Plan::new(other, &self.known, columns, options).is_ok());
+            if others_fit { Error::configuration(why).of_record() } else { Error::configuration(why) }
+        })?;
         self.known = known;
-        let plans = records.iter().map(|(record, is_removal)| match is_removal {
-            true => Plan::of_removal(record, &self.known, columns, options),
-            false => Plan::new(record, &self.known, columns, options),
-        });
-        let mut plans = plans.collect::<Result<Vec<_>, _>>().map_err(Error::configuration)?;
         for run in runs.iter().filter(|_| options.upsert.is_some()) {
             run.reset_skipped(&mut plans[numbers[&(&run.names, &run.layout)]].target, columns, options, doubts);
         }

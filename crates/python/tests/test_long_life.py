@@ -391,6 +391,39 @@ def test_a_record_that_a_server_refuses_is_a_dead_letter(tmp_path, request, serv
     assert dead["value"] == "2000000" and "sink `server`" in dead["error"]
 
 
+TRIGGER = """CREATE TABLE {0} (number int);
+CREATE FUNCTION {0}() RETURNS trigger LANGUAGE plpgsql AS $$ BEGIN RAISE EXCEPTION 'no' USING ERRCODE = '45000'; END $$;
+CREATE TRIGGER {0} BEFORE INSERT ON {0} FOR EACH ROW WHEN (NEW.number = 2) EXECUTE FUNCTION {0}()"""
+
+
+@pytest.mark.parametrize("fault", ["trigger", "field", "field of CSV"])
+def test_one_record_that_does_not_fit_among_others_is_a_dead_letter(tmp_path, postgres, fault):
+    name = f"t{uuid.uuid4().hex}"
+    psql(postgres, TRIGGER.format(name))
+    sink = mp.FileSink("table", format="csv", columns=["number"]) if "CSV" in fault else mp.PostgresSink(postgres, name)
+
+    def build(numbers):
+        numbers.map(lambda n: {"number": n} | ({"extra": 1} if n == 2 and "field" in fault else {})).sink("table", sink)
+        return numbers
+
+    [dead] = dead_letters_of(tmp_path, build, [1, 2, 3], ["1", "3"])
+    assert dead["value"] == "2" and "sink `table`" in dead["error"]
+
+
+def test_a_column_that_all_records_lack_makes_no_dead_letters(tmp_path, postgres):
+    (app, channel, numbers), name = application(), f"t{uuid.uuid4().hex}"
+    psql(postgres, f"CREATE TABLE {name} (number int, twice int)")
+    numbers.map(lambda n: {"number": n, "twice": 2 * n}).sink("table", mp.PostgresSink(postgres, name))
+    app.dead_letters().sink("dead", mp.FileSink("dead", format="json"))
+    with pytest.raises(mp.ConfigurationError, match="twice"), app.start() as running:
+        channel.push_blocking(1)
+        processed(running)
+        psql(postgres, f"ALTER TABLE {name} DROP twice")
+        channel.push_blocking(2)
+        processed(running)
+    assert lines_in(tmp_path / "dead") == []
+
+
 async def price(text):
     return int(text) if text.isdigit() else threading.Lock()
 

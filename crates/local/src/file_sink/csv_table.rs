@@ -88,9 +88,15 @@ impl CsvTable {
         let labels = record.key().and_then(|key| key.strip_prefix(MARK));
         let labels =
             labels.ok_or_else(|| Error::configuration("a CSV sink encodes records itself: pass it to `sink`"))?;
-        let last = match self.last.take() {
-            Some(last) if last.0 == labels => last,
-            _ => (labels.to_vec(), self.find_places(labels)?),
+        let last = match self.last.take_if(|last| last.0 == labels) {
+            Some(last) => last,
+            None => {
+                // If another record has fitted the columns that were given, this one is at fault.
+                let others_fit = self.last.is_some() && !self.options.columns.is_empty();
+                let places =
+                    self.find_places(labels).map_err(|error| if others_fit { error.of_record() } else { error });
+                (labels.to_vec(), places?)
+            }
         };
         Ok(&self.last.insert(last).1)
     }
