@@ -5,6 +5,7 @@ import dataclasses
 import enum
 import functools
 import inspect
+import math
 import operator
 import sys
 import types
@@ -33,6 +34,14 @@ def milliseconds(duration: Duration | None, name: str = "a duration") -> int | N
     if not 0 <= exact < 2**64 or abs(exact - round(exact)) > 1e-3:
         raise ValueError(f"{name} must be whole milliseconds and not negative, but it is {duration!r} (numbers are seconds)")
     return round(exact)
+
+
+def wait_ms(timeout: Duration | None) -> int | None:
+    """Like `milliseconds`, and rounds up, because the time of a wait is often computed from a deadline."""
+    seconds = timeout.total_seconds() if isinstance(timeout, timedelta) else timeout
+    if isinstance(seconds, float) and 0 < seconds < 1e9:
+        return math.ceil(1000 * seconds - 1e-6)
+    return milliseconds(timeout, "timeout")
 
 
 def epoch_ms(moment: datetime | int) -> int:

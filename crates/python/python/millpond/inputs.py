@@ -4,7 +4,7 @@ from collections.abc import Iterable
 from typing import Any, Generic, TypeVar, cast
 
 from millpond import _batches, _loops, _millpond, _process
-from millpond._types import Duration, milliseconds
+from millpond._types import Duration, milliseconds, wait_ms
 from millpond.connectors import Source
 from millpond.kafka import KafkaTopic
 
@@ -91,7 +91,7 @@ class Requests(Source, Generic[T, A]):
 
     def _begin(self, request: T, id: str, timeout: Duration) -> _millpond.Get:
         _process.enter()
-        return self._native.ask(id, request, milliseconds(timeout))
+        return self._native.ask(id, request, wait_ms(timeout))
 
 
 class Queue(Source, Generic[T]):

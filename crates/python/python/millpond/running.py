@@ -11,7 +11,7 @@ from typing import Any, NamedTuple, TypeVar, overload
 
 from millpond import _loops, _millpond, _process
 from millpond._plan import Plan
-from millpond._types import Duration, milliseconds
+from millpond._types import Duration, wait_ms
 from millpond.errors import ConfigurationError
 from millpond.state import LiveState
 from millpond.streams import DStream
@@ -115,7 +115,7 @@ class Running:
     async def committed(self, time_ms: int, timeout: Duration = 60) -> None:
         """Like `await_committed`, without blocking the event loop."""
         _process.enter()
-        await _loops.awaited(self._native.commit(time_ms, milliseconds(timeout, "timeout") or 0).poll)
+        await _loops.awaited(self._native.commit(time_ms, wait_ms(timeout) or 0).poll)
 
     async def processed(self, timeout: Duration = 60) -> int:
         """Waits until all pushes that have returned so far are committed, and returns their batch time. Reads of state then include them.
@@ -123,7 +123,7 @@ class Running:
         Raises a `RetryError` after `timeout`. A `Cluster` needs `peers` for it.
         """
         _process.enter()
-        return await _loops.awaited(self._native.commit(None, milliseconds(timeout, "timeout") or 0).poll)
+        return await _loops.awaited(self._native.commit(None, wait_ms(timeout) or 0).poll)
 
     def is_running(self) -> bool:
         """Returns False once the application has stopped, with or without an error, and in a forked child."""
@@ -150,7 +150,7 @@ class Running:
     def await_termination(self, timeout: Duration | None = None) -> bool:
         """Waits until the application stops, and raises its error. Returns False after `timeout`. Ctrl-C ends only the wait."""
         _process.enter()
-        timeout_ms = milliseconds(timeout, "timeout")
+        timeout_ms = wait_ms(timeout)
         if timeout_ms is not None and not wait([self._ended], timeout_ms / 1000).done:
             return False
         _process.result_of(self._ended)
@@ -158,7 +158,7 @@ class Running:
 
     def await_ready(self, timeout: Duration = 60) -> None:
         """Waits until the application runs and its starting offsets are fixed. Raises an `Error` after `timeout`."""
-        _process.interruptibly(lambda: self._native.await_ready(milliseconds(timeout, "timeout") or 0))
+        _process.interruptibly(lambda: self._native.await_ready(wait_ms(timeout) or 0))
 
     def tasks(self) -> list[int]:
         """Returns the numbers of the cluster tasks that this process runs. Without a cluster, that is `[0]`."""
@@ -177,7 +177,7 @@ class Running:
 
     def await_committed(self, time_ms: int, timeout: Duration = 60) -> None:
         """Waits until all sinks have committed the batch of this time. Raises an `Error` after `timeout`."""
-        _process.interruptibly(lambda: self._native.await_committed(time_ms, milliseconds(timeout, "timeout") or 0))
+        _process.interruptibly(lambda: self._native.await_committed(time_ms, wait_ms(timeout) or 0))
 
     def _run_until(self, events: SimpleQueue[str], ready: Callable[["Running"], object] | None) -> None:
         """Runs until the event `signal`."""
