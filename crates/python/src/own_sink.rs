@@ -160,7 +160,10 @@ impl Sink for OwnSink {
     }
 
     fn read_cursor(&mut self, start: &SinkStart) -> Result<Option<Cursor>> {
-        Ok(self.patiently(start, Self::read)?.and_then(|mark| mark.cursor))
+        let mark = self.patiently(start, Self::read)?;
+        // Another thread may make the next call, which some connections do not allow.
+        self.store = None;
+        Ok(mark.and_then(|mark| mark.cursor))
     }
 
     fn fence(&mut self, start: &SinkStart) -> Result<Option<Cursor>> {

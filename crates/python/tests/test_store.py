@@ -20,6 +20,7 @@ import pytest
 from conftest import PACKAGE, until
 from test_changes import psql
 from test_lake import database
+from test_long_life import Store
 from test_own_connectors import Memory
 
 KILLS = int(os.environ.get("MILLPOND_KILLS", 4))
@@ -231,6 +232,32 @@ def test_a_start_that_is_refused_leaves_the_running_process_alone(tmp_path, stor
     app.renamed("counts", "totals")
     with app.start() as running:
         assert count_of(running, "a", "totals") == 5
+
+
+def test_a_version_that_cannot_reach_its_sink_leaves_the_running_process_alone(tmp_path, store):
+    table = Store()
+
+    def version(disk, connect):
+        app, words = mp.StreamingContext("words", directory=tmp_path / disk, batch_interval=0.05, store=store), mp.Channel()
+        app.source("in", words).sink("out", mp.TransactionalSink(connect))
+        return app, words
+
+    def with_wrong_password():
+        raise mp.ConfigurationError("the password is wrong")
+
+    app, words = version("healthy", lambda: table)
+    with app.start() as running:
+        words.push_blocking("a")
+        asyncio.run(running.processed())
+        with pytest.raises(mp.Error, match="sink `out`.*the password is wrong"):
+            version("wrong", with_wrong_password)[0].start()
+        words.push_blocking("b")
+        asyncio.run(running.processed())
+        running.stop()
+    app, words = version("right", lambda: table)
+    with app.start():
+        words.push_blocking("c")
+    assert table.records == ["a", "b", "c"]
 
 
 def test_a_version_that_adds_an_operator_and_fails_its_replay_leaves_the_way_back_open(tmp_path, store):

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use millpond_connector::doubt::Doubts;
 use millpond_connector::guard::UserCode;
-use millpond_connector::sink::Sink;
+use millpond_connector::sink::{Shared, Sink};
 
 use super::{AnyOperator, AnySource, Fingerprint, Output, PartInfo, Readable};
 use crate::exec::Accumulator;
@@ -28,6 +28,9 @@ pub(crate) struct GraphParts {
     pub(crate) joins: Vec<super::JoinedKeys>,
     pub(crate) on_input_rules: Option<super::input_rules::OnInputRules>,
     pub(crate) sinks: Vec<SinkEntry>,
+    pub(crate) shared_by_sinks: Arc<Shared>,
+    /// The id of this start, if the sinks have got it before the log was read.
+    pub(crate) run: Option<[u8; 16]>,
     pub(crate) tables: Vec<super::TableJoins>,
     pub(crate) fills: Vec<Arc<super::as_table::Fill>>,
     /// The sinks that mirror a table.

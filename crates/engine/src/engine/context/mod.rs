@@ -147,7 +147,7 @@ impl Builder {
             resources.joining(&settings, &runtime).map(|joining| joining.bring_up_to_date(&path)).transpose()?;
         let opening = |store| Opening::new(store, &path, &settings, &runtime);
         let fenced =
-            resources.store.as_ref().map(|store| opening(store).take_over(&parts, clock.wall_ms())).transpose()?;
+            resources.store.as_ref().map(|store| opening(store).take_over(&mut parts, clock.wall_ms())).transpose()?;
         let is_first = history.as_ref().is_some_and(|history| history.newest.is_none());
         // A plain directory moves in while the store is away.
         if let Some(storage) = storage.filter(|storage| is_first && storage.task.count == 1)

@@ -82,7 +82,7 @@ impl Opened {
         fail::fail_point!("recovery-checkpoint-found");
         let (mut journal, found) =
             parts.doubts.run(|| Journal::read(log, manifest, &parts, &settings, directory.name(), &runtime))?;
-        journal.run = resources.control.with_version(journal.run);
+        journal.run = resources.control.with_version(parts.run.unwrap_or(journal.run));
         if journal.runs.last().is_some_and(|run| resources.control.is_other_version(*run)) {
             routes::doubt_key_functions(&parts);
         }

@@ -136,7 +136,7 @@ impl Outputs {
             doubts: parts.doubts.clone(),
             sinks,
             committer,
-            shared: Arc::default(),
+            shared: parts.shared_by_sinks.clone(),
             buffer_bytes: settings.limits.output,
             shares_commits,
             epoch,

@@ -156,7 +156,7 @@ impl Directory {
 
     /// Returns the directory for a sink's own files. It exists if the sink has created it.
     pub(crate) fn sink_path(&self, sink: &str) -> PathBuf {
-        self.path.join(format!("{SINK}{sink}"))
+        sink_path(&self.path, sink)
     }
 
     /// Returns whether a sink's directory has committed output that only this sink can deliver.
@@ -324,6 +324,10 @@ impl Directory {
         }
         Ok(())
     }
+}
+
+pub(crate) fn sink_path(directory: &Path, sink: &str) -> PathBuf {
+    directory.join(format!("{SINK}{sink}"))
 }
 
 /// Returns the directory that the program has set.

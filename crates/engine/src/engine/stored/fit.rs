@@ -9,6 +9,7 @@ use millpond_connector::doubt::Doubts;
 use millpond_connector::error::{Error, ErrorKind, Result};
 use millpond_connector::guard::{self, Place};
 use millpond_connector::remedy::ON_THE_BUILDER;
+use millpond_connector::sink::{Cursor, SinkStart};
 use millpond_connector::time::BatchTime;
 use millpond_state::{OperatorRecord, StateBackend, StateStore, StoreOptions};
 use millpond_wal::durable::delete;
@@ -21,7 +22,9 @@ use crate::engine::base::manifest::Manifest;
 use crate::engine::base::plans::LogState;
 use crate::engine::base::settings::Settings;
 use crate::stream::of_view;
-use crate::stream::{AnyOperator, Fingerprint, GROUPS, GraphParts, INHERITED, Inbox, PROGRESS, is_dispensable};
+use crate::stream::{
+    AnyOperator, Fingerprint, GROUPS, GraphParts, INHERITED, Inbox, PROGRESS, SinkEntry, is_dispensable,
+};
 
 /// Renames stored operators, and opens those of the program.
 pub(crate) fn open_operators(
@@ -112,6 +115,13 @@ pub(crate) fn check_sources(manifest: &Manifest, parts: &GraphParts) -> Result<(
         checked.map_err(|error| error.context(format!("source `{name}`")))?;
     }
     Ok(())
+}
+
+/// Reads the cursor of a sink before the start, which raises its doubts again.
+pub(crate) fn read_cursor(entry: &mut SinkEntry, start: &SinkStart, doubts: &Doubts) -> Result<Option<Cursor>> {
+    let read = || entry.sink.call(Place::SinkReadCursor, |sink| sink.read_cursor(start))?;
+    let (cursor, _) = doubts.at(&*start.name).watch(read);
+    cursor.map_err(|error| error.context(format!("sink `{}`", start.name)))
 }
 
 pub(crate) fn is_shuffle(name: &str, parts: &GraphParts) -> bool {

@@ -9,6 +9,7 @@ use millpond_connector::error::{Error, ErrorKind, Result};
 use millpond_connector::files::FileStore;
 use millpond_connector::log::BatchLog;
 use millpond_connector::remedy::{Term, setting};
+use millpond_connector::sink::SinkStart;
 use millpond_connector::source::BlockId;
 use millpond_connector::time::BatchTime;
 use millpond_state::Snapshot;
@@ -23,7 +24,7 @@ use crate::engine::base::manifest::Manifest;
 use crate::engine::base::rules;
 use crate::engine::base::settings::Settings;
 use crate::engine::stored::checkpoints::{KEPT, Need, Stored};
-use crate::engine::stored::directory::{CACHE, TRANSFER, open_checkpoints};
+use crate::engine::stored::directory::{CACHE, TRANSFER, open_checkpoints, sink_path};
 use crate::engine::stored::fit;
 use crate::engine::stored::names::{batch_of, prefix};
 use crate::engine::stored::record::TaskRecord;
@@ -49,18 +50,21 @@ impl<'a> Opening<'a> {
     }
 
     /// Takes the log over, and fetches a checkpoint unless the directory was the last to use it.
-    pub(crate) fn take_over(self, parts: &GraphParts, wall_ms: u64) -> Result<Fenced<'a>> {
+    pub(crate) fn take_over(self, parts: &mut GraphParts, wall_ms: u64) -> Result<Fenced<'a>> {
         let (local, seen) = (self.local()?, self.objects.newest(&self.objects.list()?)?.record);
         // A start that is refused leaves the running process alone.
         self.check(&seen, local.as_ref())?;
         self.check_no_cluster(&seen)?;
-        self.check_program(&seen, parts)?;
+        let stored = self.check_program(&seen, parts)?;
+        if let Some(stored) = stored.filter(|_| seen.committed == BatchTime::default() && !self.was_last_user(&seen)) {
+            self.try_sinks(&stored, parts)?;
+        }
         let listed = self.objects.fence()?;
         let mut head = self.objects.newest(&listed)?;
         let record = &mut head.record;
         self.check(record, local.as_ref())?;
         delete(&self.path.join(TRANSFER))?;
-        let is_last_user = std::fs::read(self.path.join(CACHE)).is_ok_and(|user| user == record.run);
+        let is_last_user = self.was_last_user(record);
         match record.checkpoints.last().and_then(|name| batch_of(name)) {
             Some(uploaded) if is_last_user && local.as_ref().is_some_and(|local| local.batch >= uploaded) => {}
             Some(_) => {
@@ -171,17 +175,43 @@ impl<'a> Opening<'a> {
         )))
     }
 
-    fn check_program(&self, record: &TaskRecord, parts: &GraphParts) -> Result<()> {
+    fn was_last_user(&self, record: &TaskRecord) -> bool {
+        std::fs::read(self.path.join(CACHE)).is_ok_and(|user| user == record.run)
+    }
+
+    /// Reads the cursors as the start will, which disturbs no running process.
+    fn try_sinks(&self, stored: &Manifest, parts: &mut GraphParts) -> Result<()> {
+        let run = parts.run.insert([0; 16]);
+        self.objects.runtime.random(run)?;
+        for entry in &mut parts.sinks {
+            let start = SinkStart {
+                name: entry.name.to_string(),
+                application: self.settings.application.clone(),
+                deployment: stored.deployment,
+                run: *run,
+                epoch: 0,
+                remembered: stored.sink(&entry.name).map(|kept| kept.remembered.clone()).unwrap_or_default(),
+                directory: sink_path(self.path, &entry.name),
+                shared: parts.shared_by_sinks.clone(),
+                buffer_bytes: self.settings.limits.output,
+            };
+            fit::read_cursor(entry, &start, &parts.doubts)?;
+        }
+        Ok(())
+    }
+
+    /// Returns the checkpoint with which it has compared the program.
+    fn check_program(&self, record: &TaskRecord, parts: &GraphParts) -> Result<Option<Manifest>> {
         // A damaged checkpoint is the concern of the fetch.
         let Some(Ok(stored)) = record.checkpoints.last().map(|name| self.objects.files().find(name)) else {
-            return Ok(());
+            return Ok(None);
         };
         let (manifest, root) = (Manifest::decode(&stored.manifest.meta)?, self.objects.root().to_string());
         rules::check_manifest(&root, &manifest, &self.settings.application, manifest.interval_ms)?;
         let earlier = fit::check_program(&stored.manifest, parts, self.settings, self.path)?;
         let changes = parts.fingerprint.within(&earlier).difference(&earlier);
         if record.committed > BatchTime::default() || changes.is_empty() || self.settings.accept_changed_program {
-            return Ok(());
+            return Ok(Some(manifest));
         }
         Err(Error::configuration(format!(
             "the program was changed while its process in {root} still runs, or after that was killed: {}. Stop the program that ran \

@@ -10,6 +10,7 @@ use millpond_connector::guard::Place;
 use millpond_connector::sink::{Shared, SinkStart};
 
 use super::{OldTask, Predecessor};
+use crate::engine::stored::fit;
 use crate::stream::{GraphParts, SinkEntry};
 
 /// Sinks that a task has never written to, from a description that does not run.
@@ -33,7 +34,8 @@ impl NewSinks {
         is_own: &dyn Fn([u8; 16]) -> bool,
         scratch: &Path,
     ) -> Result<()> {
-        for SinkEntry { name, sink, .. } in &mut self.entries {
+        for entry in &mut self.entries {
+            let name = entry.name.clone();
             let start = SinkStart {
                 name: name.to_string(),
                 application: self.task.id(),
@@ -41,14 +43,11 @@ impl NewSinks {
                 run: [0; 16],
                 epoch: 0,
                 remembered: Vec::new(),
-                directory: scratch.join("sinks").join(&**name),
+                directory: scratch.join("sinks").join(&*name),
                 shared: self.shared.clone(),
                 buffer_bytes: 1 << 20,
             };
-            let read = || sink.call(Place::SinkReadCursor, |sink| sink.read_cursor(&start))?;
-            // The start raises the doubts again.
-            let (cursor, _) = self.doubts.at(name.clone()).watch(read);
-            let cursor = cursor.map_err(|error| error.context(format!("sink `{name}`")))?;
+            let cursor = fit::read_cursor(entry, &start, &self.doubts)?;
             if cursor.is_some_and(|cursor| !is_own(cursor.deployment)) {
                 return Err(Error::configuration(format!(
                     "sink `{name}` has the output of another application, and this one is new to its sinks. Give it a place of its own, \
