@@ -69,6 +69,7 @@ SHAPES: dict[str, tuple[int, int, Callable[[Any], None]]] = {
     "join": (8000, 100, join),
     "answers": (10_000, 32, lambda lines: count(lines.map_async("answers", str, large_answer))),
     "window": (300_000, 1000, lambda lines: count(lines.window("all", 600, 10))),
+    "slide": (300_000, 1000, lambda lines: lines.window("all", 600, 10).sink("out", mp.FileSink("out"))),
     "delta": (300_000, 1000, table(mp.DeltaSink)),
     "parquet": (300_000, 1000, table(mp.ParquetSink)),
     "slow-sink": (250_000, 1000, lambda lines: lines.sink("out", mp.TransactionalSink(Slow))),
@@ -101,7 +102,7 @@ def measure(shape: str, brokers: str) -> None:
         while running.progress().records < lines:
             running.await_termination(0.1)
         # One more slide reads the whole window.
-        running.await_termination(11 if shape == "window" else 0.1)
+        running.await_termination(11 if shape in ("window", "slide") else 0.1)
     peak = resident_mib("VmHWM") - idle
     print(
         f"{shape:12} {peak:4.0f} MiB, {peak / MEMORY_MIB:.2f} of its memory; the idle pipeline takes {idle - interpreter:.0f} MiB"

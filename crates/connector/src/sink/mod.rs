@@ -139,7 +139,8 @@ pub trait Sink: Send + 'static {
     }
 
     /// Writes the complete output of one finished task of `batch`. Tasks of a batch may arrive in any order. Batches
-    /// arrive in order; output of batches missed before the one that was begun is committed with it.
+    /// arrive in order; output of batches missed before the one that was begun is committed with it. A sink that
+    /// [takes several batches](Sink::takes_several_batches) gets output of several megabytes in pieces.
     fn write(&mut self, batch: BatchTime, records: Records) -> Result<()>;
 
     /// Called after all output is written. Flushes it and stages `cursor`, so that only the commit remains.

@@ -190,6 +190,12 @@ impl Records {
         self.arena.len()
     }
 
+    /// Replaces those bytes, so that the engine can keep them on disk for a while.
+    #[doc(hidden)]
+    pub fn swap_bytes(&mut self, bytes: Vec<u8>) -> Vec<u8> {
+        std::mem::replace(&mut self.arena, bytes)
+    }
+
     /// Iterates over the records in order.
     pub fn iter(&self) -> impl ExactSizeIterator<Item = RecordView<'_>> {
         self.entries.iter().map(|entry| RecordView { records: self, entry })

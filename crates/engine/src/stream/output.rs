@@ -9,9 +9,10 @@ use serde::Serialize;
 
 use super::run::for_user;
 use super::scope::Scope;
+use super::target::{HandOver, Spilled};
 use super::{BatchRun, DStream, OutputTarget};
-use crate::exec::{Effect, Stage, Task, run_stages};
-use crate::rdd::{AnyRdd, Rdd, Untyped, take};
+use crate::exec::{Stage, Task, run_stages};
+use crate::rdd::{AnyRdd, Rdd, Storage, Untyped, take};
 use millpond_connector::error::{BoxError, Error, ErrorKind, Result};
 use millpond_connector::remedy::FOR_EACH;
 use millpond_connector::sink::{Encode as _, EncodedSink, IntoSink, Records, Sink};
@@ -29,24 +30,6 @@ pub(crate) trait Output: Send {
 /// Where the outputs of one batch go, by sink.
 pub(crate) struct BatchOutputs {
     pub(crate) targets: Vec<Arc<OutputTarget>>,
-}
-
-/// The output of a task, handed over when the task has ended (hard case H9).
-struct HandOver {
-    batch: BatchTime,
-    partition: usize,
-    records: Records,
-    target: Arc<OutputTarget>,
-}
-
-impl Effect for HandOver {
-    fn keep(self: Box<Self>) -> Result<()> {
-        fail::fail_point!("task-done");
-        self.target.take(self.batch, self.partition, self.records);
-        Ok(())
-    }
-
-    fn undo(self: Box<Self>) {}
 }
 
 /// Returns a record's value, for tests.
@@ -90,6 +73,7 @@ struct SinkStage {
     has_tombstones: bool,
     encode: Arc<EncodeChunk>,
     target: Arc<OutputTarget>,
+    storage: Arc<Storage>,
     done: AtomicBool,
 }
 
@@ -106,6 +90,7 @@ impl Output for SinkOutput {
             has_tombstones: self.has_tombstones,
             encode: self.encode.clone(),
             target: outputs.targets[self.number].clone(),
+            storage: run.env.storage.clone(),
             done: AtomicBool::new(false),
         };
         stage.target.begin();
@@ -123,12 +108,22 @@ impl Stage for SinkStage {
     }
 
     fn run(&self, task: &Task) -> Result<()> {
-        let mut records = Records::for_sink(self.has_tombstones, self.target.is_written() && !self.keep_values);
+        let empty = || Records::for_sink(self.has_tombstones, self.target.is_written() && !self.keep_values);
+        let (mut records, mut spilled) = (empty(), Vec::new());
         self.rdd.op.compute_any(task.partition, task, &mut |count, chunk| {
             task.enter_with(&self.label, count);
+            if records.bytes() > self.target.piece_bytes {
+                spilled.push(Spilled::new(std::mem::replace(&mut records, empty()), &self.storage)?);
+            }
             (self.encode)(chunk, task, self.keep_values, &mut records)
         })?;
-        task.stage(HandOver { batch: task.batch, partition: task.partition, records, target: self.target.clone() });
+        task.stage(HandOver {
+            batch: task.batch,
+            partition: task.partition,
+            spilled,
+            records,
+            target: self.target.clone(),
+        });
         Ok(())
     }
 

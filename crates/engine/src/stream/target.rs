@@ -1,16 +1,69 @@
 //! Hands the output of a batch to a sink in order, and computes its digest.
 
 use std::collections::BTreeMap;
+use std::io::Read;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
+use millpond_connector::error::Result;
 use millpond_connector::sink::{Digest, Records};
 use millpond_connector::time::BatchTime;
+use millpond_wal::durable::failed;
+use tempfile::TempPath;
+
+use crate::exec::Effect;
+use crate::rdd::Storage;
 
 /// Where the output of one batch to one sink goes.
 pub(crate) struct OutputTarget {
     order: Mutex<Order>,
     /// Takes the output of a finished task of a batch; `None` where the sink has committed the batch: only the digest is computed.
     send: Option<HandRecords>,
+    /// A task keeps about this much of its output in memory, and the rest on disk.
+    pub(super) piece_bytes: usize,
+}
+
+/// The output of a task, which is handed over if the task succeeds (hard case H9).
+pub(super) struct HandOver {
+    pub(super) batch: BatchTime,
+    pub(super) partition: usize,
+    pub(super) spilled: Vec<Spilled>,
+    /// Those after the spilled ones.
+    pub(super) records: Records,
+    pub(super) target: Arc<OutputTarget>,
+}
+
+impl Effect for HandOver {
+    fn keep(self: Box<Self>) -> Result<()> {
+        fail::fail_point!("task-done");
+        self.target.take(self.batch, self.partition, self.spilled, self.records)
+    }
+
+    fn undo(self: Box<Self>) {}
+}
+
+/// Records whose bytes are in a file.
+pub(super) struct Spilled {
+    records: Records,
+    bytes: usize,
+    file: TempPath,
+}
+
+impl Spilled {
+    pub(super) fn new(mut records: Records, storage: &Storage) -> Result<Self> {
+        let (bytes, path) = (records.swap_bytes(Vec::new()), storage.new_path()?);
+        let file = TempPath::try_from_path(&path).map_err(|error| failed("write", &path, error))?;
+        std::fs::write(&file, &bytes).map_err(|error| failed("write", &file, error))?;
+        Ok(Spilled { records, bytes: bytes.len(), file })
+    }
+
+    fn read(self) -> Result<Records> {
+        let Spilled { mut records, bytes, file } = self;
+        let mut content = vec![0; bytes];
+        let read = std::fs::File::open(&file).and_then(|mut file| file.read_exact(&mut content));
+        read.map_err(|error| failed("read", &file, error))?;
+        records.swap_bytes(content);
+        Ok(records)
+    }
 }
 
 type HandRecords = Box<dyn Fn(BatchTime, Records) + Send + Sync>;
@@ -21,18 +74,22 @@ struct Order {
     digest: Digest,
     largest_bytes: usize,
     next: usize,
-    early: BTreeMap<usize, Records>,
+    early: BTreeMap<usize, (Vec<Spilled>, Records)>,
 }
 
 impl Order {
-    fn next_in_order(&mut self) -> Option<Records> {
+    fn next_in_order(&mut self) -> Option<(Vec<Spilled>, Records)> {
         self.early.remove(&self.next)
     }
 }
 
 impl OutputTarget {
     pub(crate) fn new(send: Option<HandRecords>) -> Arc<Self> {
-        Arc::new(OutputTarget { order: Mutex::default(), send })
+        Self::in_pieces(send, usize::MAX)
+    }
+
+    pub(crate) fn in_pieces(send: Option<HandRecords>, piece_bytes: usize) -> Arc<Self> {
+        Arc::new(OutputTarget { order: Mutex::default(), send, piece_bytes })
     }
 
     pub(super) fn is_written(&self) -> bool {
@@ -43,7 +100,7 @@ impl OutputTarget {
         self.lock().digest
     }
 
-    /// Returns the size of the largest output of a task, which is in memory as a whole.
+    /// Returns the size of the largest output of a task.
     pub(crate) fn largest_bytes(&self) -> u64 {
         self.lock().largest_bytes as u64
     }
@@ -54,18 +111,24 @@ impl OutputTarget {
         (order.next, order.early) = (0, BTreeMap::new());
     }
 
-    pub(super) fn take(&self, batch: BatchTime, partition: usize, records: Records) {
+    fn take(&self, batch: BatchTime, partition: usize, spilled: Vec<Spilled>, records: Records) -> Result<()> {
         let mut order = self.lock();
-        order.digest.merge(records.digest());
-        order.largest_bytes = order.largest_bytes.max(records.bytes());
-        order.early.insert(partition, records);
-        while let Some(records) = order.next_in_order() {
+        spilled
+            .iter()
+            .map(|piece| &piece.records)
+            .chain([&records])
+            .for_each(|piece| order.digest.merge(piece.digest()));
+        let bytes = records.bytes() + spilled.iter().map(|piece| piece.bytes).sum::<usize>();
+        order.largest_bytes = order.largest_bytes.max(bytes);
+        order.early.insert(partition, (spilled, records));
+        while let Some((spilled, records)) = order.next_in_order() {
             order.next += 1;
             // Under the lock, which keeps the order; it only queues.
-            if let Some(send) = self.send.as_ref().filter(|_| !records.is_empty()) {
-                send(batch, records);
+            for piece in spilled.into_iter().map(Spilled::read).chain((!records.is_empty()).then_some(Ok(records))) {
+                self.pass(batch, piece?);
             }
         }
+        Ok(())
     }
 
     /// Passes over a task without output, if it is the next one.

@@ -18,6 +18,9 @@ use millpond_connector::guard::Place;
 use millpond_connector::sink::{Cursor, Digest, Guarantee, Records, Shared, SourcePositions};
 use millpond_connector::time::BatchTime;
 
+/// Smaller output of a task is never divided.
+const LEAST_PIECE_BYTES: usize = 2 << 20;
+
 pub(crate) struct Outputs {
     doubts: Doubts,
     pub(crate) sinks: Vec<SinkInfo>,
@@ -37,6 +40,8 @@ pub(crate) struct SinkInfo {
     pub(crate) name: Arc<str>,
     pub(crate) description: String,
     pub(crate) guarantee: Guarantee,
+    checks_in_commit: bool,
+    takes_pieces: bool,
     /// Its cursor at the last recovery.
     pub(crate) cursor: Option<Cursor>,
     /// This process has fenced it. A follower has not, and sends it nothing.
@@ -81,6 +86,8 @@ impl SinkInfo {
             name: entry.name.clone(),
             description,
             guarantee,
+            checks_in_commit,
+            takes_pieces: shares,
             cursor: None,
             is_fenced: false,
             introduced: !kept.is_some_and(|kept| kept.absent) && is_introduced,
@@ -159,7 +166,9 @@ impl Outputs {
             queue.doubts = doubts.clone();
             let positions = positions.clone();
             let write = move |of, records| queue.write(incarnation, batch, of, number, records, positions.clone());
-            OutputTarget::new(Some(Box::new(write)))
+            let piece_bytes =
+                if sink.takes_pieces { (self.buffer_bytes as usize / 2).max(LEAST_PIECE_BYTES) } else { usize::MAX };
+            OutputTarget::in_pieces(Some(Box::new(write)), piece_bytes)
         };
         self.sinks.iter().enumerate().map(target).collect()
     }
