@@ -22,6 +22,10 @@ async def large_answer(request: str) -> str:
     return request.ljust(50_000)
 
 
+async def large_outcome(call: Any) -> str:
+    return await large_answer(call.request)
+
+
 CURSORS: dict[str, Any] = {}
 
 
@@ -68,6 +72,7 @@ SHAPES: dict[str, tuple[int, int, Callable[[Any], None]]] = {
     "grouped": (2000, 100, lambda lines: count(multiply(lines).key_by(lambda line: line[-2:]).group_by_key())),
     "join": (8000, 100, join),
     "answers": (10_000, 32, lambda lines: count(lines.map_async("answers", str, large_answer))),
+    "outcomes": (10_000, 32, lambda lines: count(lines.key_by(str).call_after_commit("outcomes", large_outcome))),
     "window": (300_000, 1000, lambda lines: count(lines.window("all", 600, 10))),
     "slide": (300_000, 1000, lambda lines: lines.window("all", 600, 10).sink("out", mp.FileSink("out"))),
     "delta": (300_000, 1000, table(mp.DeltaSink)),

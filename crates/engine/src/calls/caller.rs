@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet, HashMap, VecDeque};
 use std::future::poll_fn;
 use std::pin::Pin;
 
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
 use std::task::Poll;
 use std::time::{Duration, Instant};
@@ -44,6 +44,8 @@ pub(crate) struct Signals {
     pub(crate) watch: Arc<Watch>,
     /// The recovery only searches a bad record, so the effects of committed batches go on.
     pub(crate) keeps_effects: AtomicBool,
+    /// How much the outcomes that wait for a batch may take, for each operator.
+    pub(crate) outcome_bytes: AtomicU64,
     figures: Mutex<BTreeMap<Arc<str>, Figures>>,
     /// Gets the name of an operator when its calls begin and cease to fail.
     pub(crate) on_outage: OnceLock<OnOutage>,
@@ -99,6 +101,8 @@ pub(crate) struct Caller<I> {
     pub(super) id_of: Option<fn(&I) -> &str>,
     /// Number of calls that wait for an earlier one of their key.
     pub(super) queued: usize,
+    /// No call begins.
+    pub(super) is_paused: bool,
     /// Effects whose pause has ended, those with the fewest attempts first.
     rested: BTreeMap<(u32, u64), Active<I>>,
     /// Number of running first attempts, and of further ones.
@@ -160,6 +164,7 @@ impl<I> Caller<I> {
             is_impatient: false,
             id_of: None,
             queued: 0,
+            is_paused: false,
             rested: BTreeMap::new(),
             running: [0; 2],
             was_first: false,
@@ -190,7 +195,8 @@ impl<I> Caller<I> {
     /// Takes the next call that there is room for. First attempts and further ones take turns.
     fn next(&mut self, now: Instant) -> Option<Active<I>> {
         let [first, further] = self.running;
-        if (if self.shares_places() { first + further } else { self.active.len() }) >= self.calls.in_flight {
+        let taken = if self.shares_places() { first + further } else { self.active.len() };
+        if self.is_paused || taken >= self.calls.in_flight {
             return None;
         }
         let retries = 2 * further < self.calls.in_flight && (self.was_first || self.waiting.is_empty());

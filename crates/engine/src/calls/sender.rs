@@ -49,8 +49,21 @@ pub(crate) fn excusable(sizes: impl Iterator<Item = usize>) -> usize {
 pub(crate) struct Sender {
     running: Option<(crossbeam_channel::Sender<Request>, JoinHandle<()>)>,
     /// The encoded results. An error is the last one.
-    pub(crate) outcomes: Receiver<Outcome>,
-    stuck: Arc<AtomicUsize>,
+    outcomes: Receiver<Outcome>,
+    counts: Arc<Counts>,
+}
+
+struct Counts {
+    stuck: AtomicUsize,
+    /// Of the results that no batch has taken.
+    outcome_bytes: AtomicUsize,
+    signals: Arc<Signals>,
+}
+
+impl Counts {
+    fn is_clogged(&self) -> bool {
+        self.outcome_bytes.load(Ordering::Relaxed) as u64 > self.signals.outcome_bytes.load(Ordering::Relaxed)
+    }
 }
 
 impl Sender {
@@ -58,8 +71,8 @@ impl Sender {
         let ((requests, inbox), (outbox, outcomes)) = (crossbeam_channel::unbounded(), crossbeam_channel::unbounded());
         let mut caller = Caller::<Address>::new(name, calls, signals);
         caller.id_of = Some(|(_, id)| id);
-        let (signals, stuck) = (signals.clone(), Arc::new(AtomicUsize::new(0)));
-        let counted = stuck.clone();
+        let counts = Arc::new(Counts { stuck: 0.into(), outcome_bytes: 0.into(), signals: signals.clone() });
+        let (signals, counted) = (signals.clone(), counts.clone());
         let report = move |outcome| {
             let _ = outbox.send(outcome);
             signals.driver.get().into_iter().for_each(Waker::wake_by_ref);
@@ -72,12 +85,27 @@ impl Sender {
         });
         let thread =
             thread.map_err(|error| Error::new(ErrorKind::Restart, "cannot start a thread").with_source(error))?;
-        Ok(Sender { running: Some((requests, thread)), outcomes, stuck })
+        Ok(Sender { running: Some((requests, thread)), outcomes, counts })
+    }
+
+    pub(crate) fn answered(&self) -> usize {
+        self.outcomes.len()
+    }
+
+    /// Returns whether no further call begins until a batch takes the outcomes.
+    pub(crate) fn is_clogged(&self) -> bool {
+        self.counts.is_clogged()
+    }
+
+    pub(crate) fn take_outcomes(&self) -> Result<Vec<(Address, Vec<u8>)>> {
+        let outcomes = self.outcomes.try_iter().collect::<Result<Vec<_>>>()?;
+        self.counts.outcome_bytes.fetch_sub(outcomes.iter().map(|(_, result)| result.len()).sum(), Ordering::Relaxed);
+        Ok(outcomes)
     }
 
     /// Returns the number of calls that fail while others succeed, with the requests that wait behind them, as far as they are [`excusable`].
     pub(crate) fn stuck(&self) -> usize {
-        self.stuck.load(Ordering::Relaxed)
+        self.counts.stuck.load(Ordering::Relaxed)
     }
 
     pub(crate) fn send(&self, request: Request) {
@@ -111,13 +139,13 @@ fn send(
     mut caller: Caller<Address>,
     inbox: &Receiver<Request>,
     report: &dyn Fn(Outcome),
-    stuck: &AtomicUsize,
+    counts: &Counts,
 ) -> Result<()> {
     let (mut lines, mut count_at) = (HashMap::<Vec<u8>, Line>::new(), Instant::now());
     loop {
         let now = Instant::now();
         if caller.is_idle() || now >= count_at {
-            stuck.store(count_stuck(&caller, &lines), Ordering::Relaxed);
+            counts.stuck.store(count_stuck(&caller, &lines), Ordering::Relaxed);
             count_at = now + COUNT_EVERY;
         }
         match if caller.is_idle() { inbox.recv().map_err(Into::into) } else { inbox.try_recv() } {
@@ -133,7 +161,9 @@ fn send(
             },
             Err(TryRecvError::Disconnected) => return Ok(()),
             Err(TryRecvError::Empty) => {
+                caller.is_paused = counts.is_clogged();
                 let Some((address, result)) = caller.step()? else { continue };
+                counts.outcome_bytes.fetch_add(result.len(), Ordering::Relaxed);
                 match lines.get_mut(&address.0).and_then(|line| Some((line.later.pop_front()?.1, line))) {
                     Some((next, line)) => {
                         line.first_bytes = next.bytes;

@@ -1,5 +1,7 @@
 //! What the driver does for those who watch: it takes samples, and answers questions about the state.
 
+use std::sync::atomic::Ordering;
+
 use millpond_connector::time::BatchTime;
 
 use super::{Driver, Flow};
@@ -9,6 +11,7 @@ impl Driver {
     /// Applies new limits if other contexts of the process have been opened or closed.
     fn share_memory(&mut self) {
         let limits = self.memory.parts();
+        self.contacts.outside.signals.outcome_bytes.store(limits.batch(), Ordering::Relaxed);
         if std::mem::replace(&mut self.settings.limits, limits) != limits {
             self.inputs.set_limit(limits.input);
             self.state.set_limit(limits.state);

@@ -218,7 +218,7 @@ impl<K: Key + Clone, R: Value> Effects<K, R> {
     /// Gives the batch the results that have arrived.
     fn record_outcomes(&self, time: BatchTime, shape: &str) -> Result<()> {
         let mut outbox = self.outbox.lock();
-        let arrived = outbox.sender.iter().flat_map(|sender| sender.outcomes.try_iter()).collect::<Result<Vec<_>>>();
+        let arrived = outbox.sender.as_ref().map_or(Ok(Vec::new()), Sender::take_outcomes);
         let arrived = arrived.inspect_err(|_| outbox.cancel())?;
         if arrived.is_empty() {
             return Ok(());
@@ -336,7 +336,7 @@ pub(crate) struct OpenCalls {
     /// How many of them do not count for the limit, because they may never succeed.
     excused: usize,
     pub(crate) limit: usize,
-    /// A recovery has dropped requests, and only another batch sends them again.
+    /// No call begins before another batch: a recovery has dropped the requests, or the outcomes fill their memory.
     pub(crate) needs_batch: bool,
 }
 
@@ -400,13 +400,13 @@ impl AfterCommit for Outbox {
 
     fn open_calls(&self) -> Option<OpenCalls> {
         let state = self.lock();
-        let answered = state.sender.as_ref().map_or(0, |sender| sender.outcomes.len());
+        let answered = state.sender.as_ref().map_or(0, Sender::answered);
         Some(OpenCalls {
             open: state.open,
             answered,
             excused: state.sender.as_ref().map_or(0, Sender::stuck).max(state.inherited),
             limit: self.calls.max_open,
-            needs_batch: state.open > 0 && !state.is_resumed,
+            needs_batch: state.open > 0 && !state.is_resumed || state.sender.as_ref().is_some_and(Sender::is_clogged),
         })
     }
 }
