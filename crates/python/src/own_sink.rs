@@ -155,6 +155,10 @@ impl Sink for OwnSink {
         self.has_time_limit
     }
 
+    fn checks_in_commit(&self) -> bool {
+        true
+    }
+
     fn describe(&self) -> String {
         "a TransactionalSink".into()
     }

@@ -1,12 +1,14 @@
 """No search finds what a sink refuses only in its commit, so an order must be able to name it."""
 
 import json
+import re
 from dataclasses import dataclass
 from datetime import date
 from decimal import Decimal
 
 import millpond as mp
 import pytest
+from conftest import lines_in
 from test_long_life import Store, application, command, in_directory  # noqa: F401
 from test_mirrors import wait
 
@@ -18,10 +20,13 @@ class Checked(Store):
         return super().commit(new)
 
 
-def run(build, store, count, *pushed):
-    """Runs until the store has so many records."""
+def run(build, store, count, *pushed, first=None):
+    """Runs until the store has so many records. The sink `first` gets them too."""
     app, channel, records = application(edition=2, task_attempts=1)
-    build(app, records).sink("out", mp.TransactionalSink(lambda: store))
+    results = build(app, records)
+    if first:
+        results.sink("first", first)
+    results.sink("out", mp.TransactionalSink(lambda: store))
     with app.start() as running:
         for record in pushed:
             channel.push_blocking(record)
@@ -49,6 +54,52 @@ def test_the_outcome_of_a_call_is_listed_and_given_up():
     assert (refused["source"], refused["origin"]) == ("charges", ids["bob"])
     command("skip", "pond", "charges", ids["bob"])
     assert sorted(run(build, store, 2)) == [("ada", "7"), ("bob", "failed")]
+
+
+def refused_origin(refuses):
+    command("records", "pond")
+    refuses()
+    (refused,) = (line for line in map(json.loads, command("records", "pond").splitlines()) if "-1" in line["value"])
+    return refused["source"], refused["origin"]
+
+
+def test_the_sink_commits_before_those_that_can_take_their_output_back(tmp_path):
+    store = Checked()
+
+    def refuses(*pushed):
+        with pytest.raises(mp.TaskFailed, match="a check has failed"):
+            run(lambda _, pairs: pairs, store, 1, *pushed, first=mp.FileSink("first"))
+
+    refuses(("bob", "-1"))
+    command("skip", "pond", *refused_origin(refuses))
+    assert run(lambda _, pairs: pairs, store, 1, ("ada", "7"), first=mp.FileSink("first")) == [("ada", "7")]
+    assert lines_in(tmp_path / "first") == ["ada\t7"]
+
+
+@pytest.mark.parametrize("has_call", [False, True])
+def test_what_another_sink_has_committed_is_skipped_if_that_is_accepted(has_call):
+    store, other = Checked(), Store()
+    first = mp.TransactionalSink(lambda: other)
+
+    async def charge(call):
+        return call.request
+
+    def build(_, pairs):
+        outcomes = pairs.call_after_commit("charges", charge) if has_call else pairs
+        return outcomes.map(lambda pair: ["failed" if isinstance(pair[1], mp.CallFailed) else pair[1]])
+
+    def refuses(*pushed):
+        with pytest.raises(mp.TaskFailed, match="a check has failed") as raised:
+            run(build, store, 1, *pushed, first=first)
+        return str(raised.value)
+
+    refuses(("bob", "-1"))
+    command("skip", "pond", *refused_origin(refuses))
+    command(*re.search(r"`[^`]*millpond (accept [^`]*)`", refuses())[1].split())
+    expected = has_call * [["failed"]] + [["7"]]
+    assert run(build, store, len(expected), ("ada", "7"), first=first) == expected
+    assert run(build, store, len(expected) + 1, ("ada", "8"), first=first) == [*expected, ["8"]]
+    assert other.records == [["-1"], ["7"], ["8"]]
 
 
 @dataclass

@@ -120,6 +120,12 @@ pub trait Sink: Send + 'static {
         false
     }
 
+    /// Returns whether only `commit` shows the records to what may refuse them. Such a sink commits before the others.
+    #[doc(hidden)]
+    fn checks_in_commit(&self) -> bool {
+        false
+    }
+
     /// Begins the output of `batch`. `positions` are the sources' positions after the batch. A sink may publish them
     /// for monitoring; Millpond never reads them back.
     fn begin(&mut self, batch: BatchTime, positions: &[SourcePositions]) -> Result<()>;

@@ -34,7 +34,7 @@ pub(super) struct OnCall {
     pub(super) suspect: Option<Suspect>,
     /// The newest batch that was searched, and why that has not helped.
     pub(super) searched: Option<(Suspect, Option<String>)>,
-    /// The newest batch that a sink had at the start.
+    /// The newest batch that orders could not change at the start.
     fixed: BatchTime,
     /// The last batch whose failure an order can have been given for, once it is planned.
     until: Option<BatchTime>,
@@ -107,17 +107,14 @@ impl Driver {
         self.on_call.open = self.all_orders()?.into_iter().filter(|given| given.outcome.is_none()).collect();
         let replan =
             self.on_call.open.iter().position(|given| given.order == Order::Replan && !self.has_expired(given));
-        if replan.is_some() || self.on_call.open.iter().any(|given| self.gives_up_answered_call(given)) {
-            let outcome = self.replan(unplanned)?;
-            if let Some(number) = replan {
-                self.on_call.open[number].outcome = Some(outcome);
-            }
+        if let Some(number) = replan {
+            self.on_call.open[number].outcome = Some(self.replan(unplanned)?);
             self.inputs.continue_after(&self.journal.plans, &self.journal.manifest);
         }
         let (planned, outside) = (self.journal.planned(), self.contacts.outside.clone());
-        self.on_call.fixed = self.fixed_until();
+        self.on_call.fixed = self.closed_until();
         // Another machine of a cluster lacks the plan that has failed.
-        self.on_call.until = Some(planned).filter(|planned| *planned > self.on_call.fixed && self.member.is_none());
+        self.on_call.until = Some(planned).filter(|planned| *planned > self.fixed_until() && self.member.is_none());
         for mut given in std::mem::take(&mut self.on_call.open) {
             let is_due = !self.has_expired(&given) && given.sought_after.is_none_or(|after| after >= planned);
             let outcome = match &given.order {
@@ -147,11 +144,10 @@ impl Driver {
         Ok(())
     }
 
-    /// Returns whether an order names a call whose outcome is in a plan that no sink has. Only a new plan can have another.
-    fn gives_up_answered_call(&self, given: &GivenOrder) -> bool {
-        let (Order::Skip { source, record }, false) = (&given.order, self.has_expired(given)) else { return false };
-        let mut calls = self.journal.plans.after(self.fixed_until()).flat_map(|plan| self.answered_calls(plan.last));
-        calls.any(|(of, id, _)| (&of, &id) == (source, record))
+    /// Returns the newest batch that orders cannot change. If only some sinks have one, `accept` opens it for the others.
+    pub(super) fn closed_until(&self) -> BatchTime {
+        let fixed = self.fixed_until();
+        if self.is_accepted_by_order(fixed) { self.machine.committed.min(fixed) } else { fixed }
     }
 
     /// If the start has found no failed plan, orders to skip end with the plan that has all the input which waited then.
@@ -252,8 +248,16 @@ impl Driver {
 
     /// Returns whether the replay of a batch may differ from what was committed.
     pub(super) fn accepts(&self, replayed: BatchTime) -> bool {
-        let covers = |given: &GivenOrder| matches!(given.order, Order::Accept { batch } if batch >= replayed);
-        self.settings.accept_changed_program || self.on_call.open.iter().any(covers)
+        self.settings.accept_changed_program || self.is_accepted_by_order(replayed)
+    }
+
+    fn is_accepted_by_order(&self, replayed: BatchTime) -> bool {
+        self.on_call.open.iter().any(|given| matches!(given.order, Order::Accept { batch } if batch >= replayed))
+    }
+
+    /// Returns whether the limit of dead letters holds for each interval in which the input of a batch has arrived.
+    pub(super) fn counts_letters_by_arrival(&self) -> bool {
+        self.settings.edition.number > 1 && self.contacts.outside.dead_letters.get().is_some()
     }
 
     /// Returns how many failing records a batch may leave out, and the order that allows it.
@@ -290,6 +294,17 @@ impl Driver {
             "To go on with the state of the replay, run `{COMMAND} accept {} --batch {}`, and start again",
             self.place(),
             self.fixed_until().as_ms()
+        ));
+    }
+
+    /// For a sink that refuses a batch which another one has committed.
+    pub(super) fn advise_to_diverge(&mut self, batch: BatchTime) {
+        self.list_records(Some(batch));
+        let (place, fixed_ms) = (self.place(), self.fixed_until().as_ms());
+        self.on_call.advice = Some(format!(
+            "The batch is committed elsewhere, and stays so. To leave a record out of the state and of the sinks that lack it, find it \
+             with `{COMMAND} records {place}`, run `{COMMAND} skip {place} SOURCE RECORD` and `{COMMAND} accept {place} --batch \
+             {fixed_ms}`, and start again"
         ));
     }
 

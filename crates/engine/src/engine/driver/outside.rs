@@ -129,7 +129,7 @@ impl Driver {
             tables,
             is_live: !is_fixed && batch >= self.journal.plans.answered(),
             is_news: !self.is_following() && batch > self.contacts.published,
-            to_skip: if is_fixed { Vec::new() } else { self.to_skip(batch) },
+            to_skip: if self.is_following() || batch <= self.closed_until() { Vec::new() } else { self.to_skip(batch) },
             lead_ms: self.journal.plans.get(batch).and_then(plan_rules::lead_ms),
             run: self.journal.run,
             added: self.contacts.added.clone(),

@@ -74,10 +74,10 @@ impl SinkInfo {
         parts: &GraphParts,
         at_work: &AtWork,
     ) -> Result<(SinkInfo, NamedSink)> {
-        let about = entry
-            .sink
-            .ask(Place::SinkDescribe, |sink| (sink.describe(), sink.guarantee(), sink.takes_several_batches()));
-        let (description, guarantee, shares) =
+        let about = entry.sink.ask(Place::SinkDescribe, |sink| {
+            (sink.describe(), sink.guarantee(), sink.takes_several_batches(), sink.checks_in_commit())
+        });
+        let (description, guarantee, shares, checks_in_commit) =
             about.map_err(|error| error.context(format!("sink `{}`", entry.name)))?;
         let kept = manifest.sink(&entry.name);
         let is_introduced =
@@ -273,7 +273,8 @@ impl Outputs {
 
     /// Orders a commit. Its outcome goes to the driver's mailbox. `saving` is set if the changes of the batch are being saved.
     ///
-    /// Records for other machines commit first: no sink may have a batch whose plan only this machine knows (CL18).
+    /// Records for other machines commit first: no sink may have a batch whose plan only this machine knows (CL18). Sinks that can
+    /// still refuse a record follow, so that an order can leave it out everywhere.
     pub(crate) fn commit(
         &self,
         incarnation: u64,
@@ -282,7 +283,7 @@ impl Outputs {
         positions: Vec<SourcePositions>,
         saving: Option<Saving>,
     ) {
-        cursors.sort_by_key(|(sink, _)| !self.is_for_records(*sink));
+        cursors.sort_by_key(|(sink, _)| (!self.is_for_records(*sink), !self.sinks[*sink].checks_in_commit));
         self.committer.order(Order::Commit { incarnation, batch, cursors, positions: positions.into(), saving });
     }
 

@@ -27,6 +27,8 @@ use crate::stream::state::KeyedState;
 use crate::stream::{DStream, Readable};
 
 const KIND: &str = "call_after_commit";
+/// The shape of the outcomes that orders have made.
+const BY_ORDER: &str = "";
 
 /// The requests of a key that have no outcome yet, with their ids, oldest first.
 type Open<R> = VecDeque<(String, R)>;
@@ -120,11 +122,15 @@ impl<K: Key + Clone, R: Value> Effects<K, R> {
             self.record_outcomes(env.batch, codec.shape().text())?;
         }
         let (mut outcomes, mut due) = (Vec::new(), self.due.begin(env, 0)?);
-        for section in self.outside.recorded(Kind::Outcomes, &self.name, env.batch) {
-            let (shape, entries) = read_entries(&section)?;
-            for (key, id, result) in entries {
+        let sections = self.outside.recorded(Kind::Outcomes, &self.name, env.batch);
+        let sections = sections.iter().map(|section| read_entries(section)).collect::<Result<Vec<_>>>()?;
+        let ordered = sections.iter().filter(|(shape, _)| *shape == BY_ORDER).flat_map(|(_, entries)| entries);
+        let given_up: HashMap<_, _> = ordered.map(|(_, id, failure)| (*id, (BY_ORDER, *failure))).collect();
+        for (shape, entries) in &sections {
+            for &(key, id, result) in entries {
                 let open = open_of(&mut state, env, key)?;
-                // Of two outcomes, the first counts.
+                // Of two outcomes, that of an order counts, or else the first.
+                let (shape, result) = given_up.get(id).copied().unwrap_or((shape, result));
                 let found = open.as_mut().and_then(|open| open.remove(open.iter().position(|(open, _)| open == id)?));
                 open.take_if(|open| open.is_empty());
                 let Some((id, request)) = found else { continue };
@@ -174,14 +180,17 @@ impl<K: Key + Clone, R: Value> Effects<K, R> {
         Ok(outcomes)
     }
 
-    /// Records a failure as the outcome of each call that an order names, before the open calls are sent again.
+    /// Records a failure as the outcome of each call that an order names: in the batch that has another, or before the open calls are
+    /// sent again.
     fn give_up_as_ordered(&self, env: &RddEnv) -> Result<()> {
         let is_live = self.outside.occasion().is_live;
-        if !is_live || self.outbox.lock().sender.is_some() {
-            return Ok(());
-        }
+        let resumes = is_live && self.outbox.lock().sender.is_none();
         for order in self.outside.take_orders(&self.name)? {
             let (id, failure) = (&order.origins[0], encode_failure(0, format!("given up by order {}", order.order))?);
+            let answers = self.outside.occasion().answers.clone();
+            if !resumes && self.outside.answered_calls(&answers).iter().all(|(_, answered, _)| answered != id) {
+                continue;
+            }
             for partition in 0..env.partitions {
                 self.keyed.plain()?.partition(partition).visit_all(|row| {
                     let Some((_, request)) = row.get().into_iter().flatten().find(|(open, _)| open == id) else {
@@ -191,7 +200,7 @@ impl<K: Key + Clone, R: Value> Effects<K, R> {
                         Kind::Outcomes,
                         &self.name,
                         env.batch,
-                        write_entries("", &[(row.key(), id, &failure)]),
+                        write_entries(BY_ORDER, &[(row.key(), id, &failure)]),
                     )?;
                     let shown = [json(&codec::decode::<K>(row.key())?), json(request)];
                     let record =
