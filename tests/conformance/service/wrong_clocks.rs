@@ -1,6 +1,6 @@
 //! The wall clock is set while a service runs, or between two starts.
 
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
 use millpond::event::Watermarks;
 use millpond_connector::clock::{Clock, SystemClock};
@@ -31,9 +31,12 @@ impl Clock for Wall {
 }
 
 fn start<'b>(bench: &'b Bench, wall: &Arc<Wall>, pipeline: fn(Pairs<'_>) -> DStream<'_, u64>) -> Life<'b> {
+    start_with(bench, bench.builder().clock(wall.clone()), pipeline)
+}
+
+fn start_with(bench: &Bench, builder: Builder, pipeline: fn(Pairs<'_>) -> DStream<'_, u64>) -> Life<'_> {
     let (pusher, source) = channel();
-    let builder = bench.builder().clock(wall.clone()).partitions(1).state_backend(StateBackend::Memory);
-    let context = builder.open(|graph| {
+    let context = builder.partitions(1).state_backend(StateBackend::Memory).open(|graph| {
         pipeline(graph.source("in", source)).sink("out", bench.collection.sink());
         Ok(())
     });
@@ -96,4 +99,36 @@ fn doubt_timer_behind_batches() {
     assert_eq!(fired(), [2]);
     wall.ahead_ms.store(2 * HOUR_MS, Ordering::Relaxed);
     until("the second timer", || fired() == [2, 1]);
+}
+
+#[test]
+fn while_batch_time_is_ahead_a_backlog_stays_in_the_batches_of_its_arrival() {
+    static IS_SLOW: AtomicBool = AtomicBool::new(false);
+    let (bench, wall) = (Bench::new(), Arc::<Wall>::default());
+    let start = || {
+        start_with(&bench, bench.builder().clock(wall.clone()).batch_interval(milliseconds(50)), |pairs| {
+            let watch = |_, key: &u64, beat: Option<u64>, state: &mut State<'_, u64>| {
+                beat.into_iter().for_each(|beat| state.update(beat));
+                beat.or(Some(1000 + key))
+            };
+            let waits = pairs.map(|pair| {
+                until("the end of the delay", || !IS_SLOW.load(Ordering::Relaxed));
+                pair
+            });
+            waits.map_with_state("alive", watch).timeout(seconds(5))
+        })
+    };
+    wall.ahead_ms.store(HOUR_MS, Ordering::Relaxed);
+    start().running.await_committed(BatchTime::from_ms(wall.wall_ms()), LIMIT).unwrap();
+    wall.ahead_ms.store(0, Ordering::Relaxed);
+    let life = start();
+    for beat in 0..110 {
+        IS_SLOW.store(beat < 109, Ordering::Relaxed);
+        life.pusher.push_blocking((1, beat)).unwrap();
+        std::thread::sleep(milliseconds(100));
+    }
+    until("the batches", || life.running.progress().missed_batches < 5 && life.running.progress().records == 110);
+    life.pusher.push_blocking((1, 110)).unwrap();
+    until("the last beat", || output::<u64>(&bench.collection, "out").contains(&110));
+    assert_eq!(output::<u64>(&bench.collection, "out")[..111], Vec::from_iter(0..111));
 }

@@ -9,6 +9,7 @@ use super::{BatchLog, Block, LogEntry};
 use crate::error::{Error, ErrorKind, Result};
 use crate::guard;
 use crate::plan::BlockId;
+use crate::time::BatchTime;
 
 /// How often a blocked [`Budget::take`] checks whether to give up.
 const WAIT: Duration = Duration::from_millis(50);
@@ -234,6 +235,18 @@ impl Unplanned {
     }
 }
 
+/// When blocks arrive, on the scale of batch times. The engine provides this if results depend on it.
+#[doc(hidden)]
+pub trait Arrivals: Send + Sync {
+    fn now(&self) -> BatchTime;
+
+    /// Returns what to log before a block that has to wait behind others.
+    fn note(&self) -> Option<LogEntry>;
+
+    /// Returns what an earlier process has logged for a block.
+    fn noted(&self, block: BlockId) -> Option<BatchTime>;
+}
+
 /// One source's view of the log.
 ///
 /// ```
@@ -251,6 +264,8 @@ pub struct BlockLog {
     former_names: Vec<String>,
     budget: Arc<Budget>,
     unplanned: Arc<Unplanned>,
+    #[doc(hidden)]
+    pub arrivals: Option<Arc<dyn Arrivals>>,
 }
 
 impl BlockLog {
@@ -261,7 +276,7 @@ impl BlockLog {
 
     /// Like [`new`](BlockLog::new), but shares `unplanned` with other sources.
     pub fn tracked(log: Arc<dyn BatchLog>, source: &str, budget: Arc<Budget>, unplanned: Arc<Unplanned>) -> Self {
-        BlockLog { log, source: source.into(), former_names: Vec::new(), budget, unplanned }
+        BlockLog { log, source: source.into(), former_names: Vec::new(), budget, unplanned, arrivals: None }
     }
 
     /// Also accepts blocks with these source names, because the source was renamed.
@@ -278,9 +293,7 @@ impl BlockLog {
     /// Appends a block and blocks until it is durable. Acknowledge the records only after it returns. The budget is not
     /// checked: call [`budget`](BlockLog::budget)`().take(..)` first.
     pub fn append(&self, payload: Vec<u8>, records: u64, position: Vec<u8>) -> Result<BlockId> {
-        // The block's position is not known yet, so hold the log from its current end.
-        let before = self.log.end();
-        self.unplanned.add(before);
+        let before = self.begin_append();
         let outcome = self.log.append(&self.entry(payload, records, position));
         if let Ok(block) = outcome {
             self.unplanned.add(block);
@@ -306,8 +319,7 @@ impl BlockLog {
     /// # Ok::<(), millpond_connector::Error>(())
     /// ```
     pub fn submit(&self, payload: Vec<u8>, records: u64, position: Vec<u8>, done: super::Done) {
-        let before = self.log.end();
-        self.unplanned.add(before);
+        let before = self.begin_append();
         let unplanned = self.unplanned.clone();
         let done = move |outcome: Result<BlockId>| {
             if let Ok(block) = outcome {
@@ -346,6 +358,16 @@ impl BlockLog {
     /// Returns the budget that all sources of the context share.
     pub fn budget(&self) -> &Arc<Budget> {
         &self.budget
+    }
+
+    /// Holds the log from its current end, because the position of the next block is not known yet.
+    fn begin_append(&self) -> BlockId {
+        let note = self.arrivals.as_ref().filter(|_| self.unplanned.oldest().is_some()).and_then(|times| times.note());
+        let before = self.log.end();
+        self.unplanned.add(before);
+        // The block meets the same error.
+        note.into_iter().for_each(|note| self.log.submit(note, Box::new(drop)));
+        before
     }
 
     fn entry(&self, payload: Vec<u8>, records: u64, position: Vec<u8>) -> LogEntry {

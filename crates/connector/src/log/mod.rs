@@ -9,7 +9,7 @@ mod entry;
 mod memory;
 mod short_plan;
 
-pub use block_log::Unplanned;
+pub use block_log::{Arrivals, Unplanned};
 pub use block_log::{BlockLog, Budget};
 pub use entry::{BatchPlan, Block, LogEntry, SourcePlan};
 pub use entry::{read_position, write_position};

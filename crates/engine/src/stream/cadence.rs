@@ -14,6 +14,8 @@ pub(crate) struct Cadence {
     /// Each batch has to stand for one interval.
     pub(crate) is_regular: bool,
     pub(crate) schedules: Vec<NextDue>,
+    /// One of those ends something by batch time, whether or not its input is held back.
+    pub(crate) goes_by_arrival: bool,
 }
 
 impl Graph<'_> {
@@ -45,6 +47,11 @@ impl Graph<'_> {
         let added = add();
         self.with_parts(|parts| (parts.cadence.sees_empty, parts.cadence.is_regular) = before);
         added
+    }
+
+    pub(super) fn schedule_by_arrival(&self, next_due: NextDue) {
+        self.with_parts(|parts| parts.cadence.goes_by_arrival = true);
+        self.schedule(next_due);
     }
 
     pub(super) fn schedule(&self, next_due: NextDue) {

@@ -18,7 +18,7 @@ use super::payload::{self, Layout};
 use super::positions::{self, Producers};
 use super::state::State;
 use super::ticket::{SharedResult, Ticket};
-use super::tracker::Waiting;
+use super::tracker::{Waiting, batch_now, noted_arrival};
 use millpond_connector::error::{Error, ErrorKind, Result};
 use millpond_connector::source::{BlockId, Plan, PlanRequest, SourceStart};
 use millpond_connector::time::BatchTime;
@@ -65,7 +65,7 @@ impl Intake {
                 1 => positions::from_version_1(self.producers, &block.position)?,
                 _ => block.position,
             };
-            let arrived = BatchTime::from_ms(start.clock.now_ms());
+            let arrived = noted_arrival(start, id).unwrap_or_else(|| batch_now(&start.blocks, &*start.clock));
             blocks.push((id, Waiting { records: block.records, bytes, position, arrived }));
         }
         let intake = Arc::downgrade(self);

@@ -20,7 +20,7 @@ use super::positions::{Positions, Producers, Sizes};
 use super::rate::RateLimiter;
 use super::sequences::{Push, Sequences};
 use super::ticket::{SharedResult, Ticket};
-use super::tracker::{Tracker, Waiting};
+use super::tracker::{Tracker, Waiting, batch_now};
 use millpond_connector::doubt::Doubts;
 use millpond_connector::error::{Error, ErrorKind, Result};
 use millpond_connector::source::{BlockId, Plan, PlanRequest, SourceStart, SourceStatus};
@@ -101,7 +101,7 @@ impl State {
         }
         self.tracker.recover(start.positions.as_deref());
         blocks.into_iter().for_each(|(id, block)| self.track(id, block, None));
-        self.tracker.started(BatchTime::from_ms(start.clock.now_ms()));
+        self.tracker.started(start);
         let positions = self.tracker.durable_positions()?;
         match self.producers {
             Producers::Many => self.sequences.recover(&positions)?,
@@ -287,7 +287,7 @@ impl State {
         }
         self.failing = None;
         self.sequences.are_logged(&block.producers);
-        let arrived = BatchTime::from_ms(self.outside.as_ref().map_or(0, |outside| outside.clock.now_ms()));
+        let arrived = self.batch_now();
         self.track(id, Waiting { records: block.records, bytes, position, arrived }, Some(payload));
     }
 
@@ -374,6 +374,10 @@ impl State {
         self.cut.drain(..).chain(self.building.take()).filter_map(|block| block.ticket).collect()
     }
 
+    fn batch_now(&self) -> BatchTime {
+        self.outside.as_ref().map(|outside| batch_now(&outside.log, &*outside.clock)).unwrap_or_default()
+    }
+
     fn give_back(&self, bytes: u64) {
         if let Some(outside) = self.outside.as_ref().filter(|_| bytes > 0) {
             outside.log.budget().give_back(bytes);
@@ -436,8 +440,8 @@ impl State {
     }
 
     pub(super) fn status(&self) -> SourceStatus {
-        let waiting = self.outside.as_ref().zip(self.tracker.oldest_arrival());
-        let waiting_ms = waiting.map_or(0, |(outside, arrived)| outside.clock.now_ms().saturating_sub(arrived.as_ms()));
+        let oldest = self.tracker.oldest_arrival();
+        let waiting_ms = oldest.map_or(0, |arrived| self.batch_now().as_ms().saturating_sub(arrived.as_ms()));
         SourceStatus { waiting_records: self.tracker.waiting_records(), waiting_ms, ..SourceStatus::default() }
     }
 

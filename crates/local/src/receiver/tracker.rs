@@ -5,9 +5,11 @@ use std::sync::Arc;
 
 use super::plan::encode;
 use super::positions::{self, Positions};
+use millpond_connector::clock::Clock;
 use millpond_connector::error::Result;
+use millpond_connector::log::BlockLog;
 use millpond_connector::source::PlannedBatches;
-use millpond_connector::source::{BlockId, PartitionPosition, Plan, PlanRequest};
+use millpond_connector::source::{BlockId, PartitionPosition, Plan, PlanRequest, SourceStart};
 use millpond_connector::time::BatchTime;
 
 /// Maximum size in bytes of a partition that is shared by several blocks.
@@ -23,8 +25,17 @@ pub(crate) struct Waiting {
     pub(crate) bytes: u64,
     /// The encoded positions stored with the block; empty if there are none.
     pub(crate) position: Vec<u8>,
-    /// When this process has logged or found it.
+    /// When it was logged, or else when this process has found it.
     pub(crate) arrived: BatchTime,
+}
+
+/// Returns the time that is compared with that of batches.
+pub(super) fn batch_now(log: &BlockLog, clock: &dyn Clock) -> BatchTime {
+    log.arrivals.as_ref().map_or_else(|| BatchTime::from_ms(clock.now_ms()), |arrivals| arrivals.now())
+}
+
+pub(super) fn noted_arrival(start: &SourceStart, block: BlockId) -> Option<BatchTime> {
+    start.blocks.arrivals.as_ref()?.noted(block)
 }
 
 /// The waiting and the planned blocks, and the payloads received by this process.
@@ -37,7 +48,7 @@ pub(crate) struct Tracker {
     planned: PlannedBatches,
     /// Positions after the newest planned block.
     positions: Positions,
-    /// The newest block that an earlier process has left without a batch.
+    /// The newest block that an earlier process has left without a batch and without the time of its arrival.
     left_over: Option<BlockId>,
     /// Batches up to this time were missed.
     started: BatchTime,
@@ -62,8 +73,9 @@ impl Tracker {
     }
 
     /// Records that the blocks so far are those of earlier processes.
-    pub(crate) fn started(&mut self, now: BatchTime) {
-        (self.left_over, self.started) = (self.waiting.keys().next_back().copied(), now);
+    pub(crate) fn started(&mut self, start: &SourceStart) {
+        self.left_over = self.waiting.keys().copied().rfind(|block| noted_arrival(start, *block).is_none());
+        self.started = batch_now(&start.blocks, &*start.clock);
     }
 
     /// Returns the earliest time while blocks of earlier processes wait, because they belong to the first missed batch (M4).

@@ -269,7 +269,7 @@ class StreamingContext:
 
         It covers all functions, also those with state, except for a `RetryError`. Each record comes exactly once, and changes no state.
         To find it, the engine computes its batch about twenty more times, so use `split_errors` for frequent failures. The application
-        still stops if more than `at_most` records of a batch fail.
+        still stops if more than `at_most` records of a batch fail; in edition 2, for each interval in which they have arrived.
         """
         records: DStream[Any] = DStream(self._plan, self._plan.add(Node("dead_letters", {"at_most": at_most})))
         nodes = self._plan.nodes

@@ -37,6 +37,7 @@ use std::collections::VecDeque;
 use millpond_connector::time::BatchTime;
 
 pub(crate) use self::messages::{Command, Event, Failure, Planned, Schedule};
+pub(crate) use self::stop::StopPace;
 
 /// Maximum number of plans waiting to be computed. Up to this number, each record belongs to the batch in which it
 /// arrived, even if a batch takes many intervals.
@@ -119,11 +120,14 @@ pub(crate) struct Machine {
     postponed: later::Postponed,
     outage: later::Outage,
     stop: stop::Stop,
+    pub(crate) stop_pace: StopPace,
     idle: idle::Idle,
     /// Before this time, neither an operator nor a sink needs a batch without input.
     pub(crate) quiet_until_ms: u64,
     /// Number of records that the pipeline manages in one batch.
     pub(crate) capacity: u64,
+    /// Received records wait for open calls, and batch time waits for them.
+    pub(crate) is_held: bool,
     /// The batches up to this one share no commit, so that it shows which of them a sink refuses.
     pub(crate) singly_until: BatchTime,
     /// The answers of the batch that was computed last are not durable yet.
@@ -168,9 +172,11 @@ impl Machine {
             postponed: later::Postponed::default(),
             outage: later::Outage::default(),
             stop: stop::Stop::default(),
+            stop_pace: StopPace::default(),
             idle: idle::Idle::default(),
             quiet_until_ms: 0,
             capacity: u64::MAX,
+            is_held: false,
             singly_until: BatchTime::default(),
             logs_answers: false,
             awaits_calls: false,
@@ -201,7 +207,7 @@ impl Machine {
 
     /// Returns when the next batch is due, in ms; `None` if the clock does not trigger one.
     pub(crate) fn next_due_ms(&self) -> Option<u64> {
-        (self.phase == Phase::Live && !self.has_fallen_behind()).then(|| self.due_time().as_ms())
+        (self.phase == Phase::Live && !self.is_held && !self.has_fallen_behind()).then(|| self.due_time().as_ms())
     }
 
     /// Returns whether computation has fallen behind the clock. Planning then waits, and the batch times in between become a

@@ -1,6 +1,6 @@
 //! The plans since the newest checkpoint, kept in memory for replays and for truncating the log.
 
-use std::collections::VecDeque;
+use std::collections::{BTreeMap, VecDeque};
 
 use super::input_rules::Traces;
 use super::machine::Planned;
@@ -15,6 +15,8 @@ use millpond_connector::time::BatchTime;
 const WITHDRAWN: &str = "/withdrawn";
 /// The same for the time at which a record has ended a silence.
 const WOKEN: &str = "/woken";
+/// The same for the time at which the next blocks arrive.
+const ARRIVED: &str = "/arrived";
 const NOTE_VERSION: u8 = 1;
 
 /// Returns the entry that voids all earlier plans of batches after this one (docs/formats.md, "Entries of the log").
@@ -25,6 +27,11 @@ pub(crate) fn withdrawal(after: BatchTime) -> LogEntry {
 /// Returns the entry that says that the records after it belong to no batch before this time.
 pub(crate) fn woken(at: BatchTime) -> LogEntry {
     note(WOKEN, at)
+}
+
+/// Returns the entry that says when the blocks up to the next such entry have arrived.
+pub(crate) fn arrival(at: BatchTime) -> LogEntry {
+    note(ARRIVED, at)
 }
 
 fn note(source: &str, time: BatchTime) -> LogEntry {
@@ -69,6 +76,8 @@ pub(crate) struct Plans {
     answered: BatchTime,
     /// When the last silence of an earlier process has ended.
     pub(crate) woken: BatchTime,
+    /// The entries of [`arrival`] that earlier processes have left.
+    pub(crate) arrivals: BTreeMap<BlockId, BatchTime>,
     /// Those that were withdrawn after the newest plan was made.
     pub(crate) withdrawn: Vec<BatchPlan>,
 }
@@ -186,6 +195,9 @@ impl LogState {
             LogEntry::Block(block) if block.source == WOKEN => {
                 self.plans.woken = read_note("the end of a silence", &block.payload)?
             }
+            LogEntry::Block(block) if block.source == ARRIVED => {
+                self.plans.arrivals.insert(at, read_note("the arrival of blocks", &block.payload)?);
+            }
             LogEntry::Block(_) if at < needed => {}
             LogEntry::Block(block) => self.unplanned.push((at, block.source)),
             LogEntry::Plan(plan) => {
@@ -267,6 +279,16 @@ mod tests {
         let mut state = LogState::default();
         state.read(BlockId([1; 16]), stored, BatchTime::default(), BlockId([2; 16])).unwrap();
         assert_eq!((state.plans.woken.as_ms(), state.unplanned.len()), (3000, 0));
+    }
+
+    #[test]
+    fn an_arrival_keeps_its_layout() {
+        let payload = vec![1, 0xb8, 0x0b, 0, 0, 0, 0, 0, 0];
+        let stored = LogEntry::Block(Block { source: "/arrived".into(), records: 0, position: Vec::new(), payload });
+        assert_eq!(arrival(BatchTime::from_ms(3000)).encode(), stored.encode());
+        let mut state = LogState::default();
+        state.read(BlockId([1; 16]), stored, BatchTime::default(), BlockId([0; 16])).unwrap();
+        assert_eq!((state.plans.arrivals[&BlockId([1; 16])].as_ms(), state.unplanned.len()), (3000, 0));
     }
 
     #[test]

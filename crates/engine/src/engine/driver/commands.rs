@@ -67,7 +67,7 @@ impl Driver {
         if self.is_idle(until)? {
             return Ok(Event::Idle);
         }
-        self.inputs.is_full = self.contacts.open_calls().any(|calls| calls.is_full());
+        let until = if self.lets_time_wait() { time } else { until };
         let limits = PlanLimits {
             observer: &self.reporting.observer,
             state_fits: self.state.fits_into(self.settings.limits.state),
@@ -77,12 +77,16 @@ impl Driver {
             rules: self.resources.control.rules(),
             elapsed_ms: self.machine.elapsed_ms(time),
         };
-        let plan = self.inputs.plan(time, until, &limits)?.chained(
-            self.journal.chain,
-            limits.rules,
-            &self.settings.edition,
-            self.notable_lead_ms(),
-        );
+        let mut plan = self.inputs.plan(time, until, &limits)?;
+        if limits.rules >= Rules::Third && self.counts_letters_by_arrival() {
+            let (metrics, planned_ms) = (self.reporting.observer.metrics(), self.machine.planned.as_ms());
+            let now_ms = self.clock.now_ms();
+            self.inputs.note_span(&mut plan, |source| {
+                let behind = self.samples.source(source.name(), source.status(), planned_ms, now_ms, metrics);
+                behind.iter().filter(|of| of.age_ms > 0).map(|of| now_ms.saturating_sub(of.age_ms)).min()
+            });
+        }
+        let plan = plan.chained(self.journal.chain, limits.rules, &self.settings.edition, self.notable_lead_ms());
         fail::fail_point!("plan-appended");
         let waits = self.reporting.on_full_disk(self.clock.now_ms());
         let logged = match self.journal.append(&plan, &self.clock.runtime, self.settings.full_disk_wait, &waits) {
@@ -101,7 +105,9 @@ impl Driver {
         let planned = Planned { first: plan.first, last: plan.last, records: plan.records() };
         tracing::debug!(batch = %planned.last, records = planned.records, "planned");
         self.journal.push(plan, logged);
-        Ok(Event::Planned { plan: planned, waiting: self.clock.is_stopping() && self.inputs.have_pending() })
+        // The last batch of a backlog ends its interval, and with it the windows that are due.
+        let has_more = || self.inputs.have_pending() || planned.records > 0 && !self.machine.is_on_grid(planned.last);
+        Ok(Event::Planned { plan: planned, waiting: self.clock.is_stopping() && has_more() })
     }
 
     /// Returns the job that computes a batch. That of a trial writes to no sink.

@@ -189,7 +189,8 @@ impl Driver {
 
     /// Returns the next deadline: the next batch, or the limit of a graceful stop, a question or a handover.
     pub(crate) fn due(&self) -> Option<Instant> {
-        let next = self.clock.due(self.machine.next_due_ms().filter(|_| !self.plan_waits()));
+        let next =
+            self.clock.due(self.machine.next_due_ms().or(self.machine.stop_due_ms()).filter(|_| !self.plan_waits()));
         let (now, handover) = (self.clock.now(), self.member.as_ref().and_then(|member| member.role.due()));
         [
             next,
@@ -214,6 +215,8 @@ impl Driver {
         while let Some(event) = events.pop_front() {
             let has_recovered = matches!(event, Event::Recovered { .. });
             (self.machine.capacity, self.machine.quiet_until_ms) = (self.inputs.capacity(), self.quiet_until_ms());
+            self.hold_for_calls();
+            self.machine.stop_pace = self.stop_pace();
             let commands = self.machine.handle(event);
             // In a simulation, the committer cannot wait for another thread.
             let freezes = |command: &Command| matches!(command, Command::Freeze { .. });

@@ -10,6 +10,7 @@ use millpond_connector::time::BatchTime;
 
 use super::Driver;
 use super::search::Suspect;
+use crate::engine::base::plan_rules;
 use crate::engine::task::probation::partitions;
 use crate::orders::{self, GivenOrder, Order};
 use crate::rdd::Skipped;
@@ -265,7 +266,10 @@ impl Driver {
         let ordered = self.on_call.searching(batch).map(|(given, at_most)| {
             (at_most.saturating_sub(self.skipped_for(given, self.machine.planned).len() as u32), Some(given.id.clone()))
         });
-        let standing = self.contacts.outside.dead_letters.get().map(|at_most| (*at_most, None));
+        let span_ms = self.journal.plans.get(batch).and_then(plan_rules::span_ms).unwrap_or(0);
+        let intervals = u32::try_from(span_ms / self.settings.interval_ms()).unwrap_or(u32::MAX).max(1);
+        let standing =
+            self.contacts.outside.dead_letters.get().map(|at_most| (at_most.saturating_mul(intervals), None));
         ordered
             .chain(standing)
             .filter(|(at_most, _)| *at_most > 0)

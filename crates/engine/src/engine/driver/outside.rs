@@ -7,6 +7,7 @@ use std::time::{Duration, Instant};
 
 use crate::engine::base::plan_rules;
 use crate::engine::stored::journal::when_there_is_room;
+use millpond_connector::doubt::{Doubt, Doubts};
 use millpond_connector::error::{Error, Result};
 use millpond_connector::guard::{self, Place};
 use millpond_connector::source::Replay;
@@ -20,8 +21,8 @@ use crate::engine::parts::mailbox::{Mailbox, Message};
 use crate::rdd::Skipped;
 use crate::stream::{AfterCommit, GraphParts, Occasion, OpenCalls, Outside, Readable};
 
-/// Interval at which a graceful stop looks at the open calls.
-const STOP_STEP: Duration = Duration::from_millis(10);
+/// Interval at which the driver looks at open calls that it waits for.
+const CALLS_STEP: Duration = Duration::from_millis(10);
 
 pub(super) struct Contacts {
     pub(super) outside: Arc<Outside>,
@@ -38,6 +39,10 @@ pub(super) struct Contacts {
     pub(super) has_effects: bool,
     /// The parts that this start has added, and that its replay has no answers for.
     pub(super) added: Arc<[String]>,
+    /// The program has timers, timeouts or windows by batch time.
+    pub(super) goes_by_arrival: bool,
+    /// The operator whose open calls hold back records that have arrived for those.
+    overtaking: Option<Doubts>,
 }
 
 impl Contacts {
@@ -56,6 +61,8 @@ impl Contacts {
             given: BatchTime::default(),
             has_effects: parts.with_effects.is_some(),
             added: Arc::default(),
+            goes_by_arrival: parts.cadence.goes_by_arrival,
+            overtaking: None,
         }
     }
 
@@ -211,9 +218,32 @@ impl Driver {
         self.barriers.add(barrier, (self.journal.log.end(), round), self.clock.now());
     }
 
-    /// Returns when [`finish_calls`](Self::finish_calls) has something to do.
+    /// Holds the sources while too many calls are open. If batch time waits too, only calls that cannot go on without it get a batch.
+    pub(super) fn hold_for_calls(&mut self) {
+        let full = Vec::from_iter(self.contacts.open_calls().filter(OpenCalls::is_full));
+        self.inputs.is_full = !full.is_empty();
+        let is_overtaken = self.inputs.is_full && self.contacts.goes_by_arrival && self.inputs.have_timed_arrivals();
+        let needs_batch = self.machine.computed == self.machine.planned && full.iter().any(|calls| calls.needs_batch);
+        let doubts = &self.reporting.observer.metrics().doubts;
+        let places = full.into_iter().filter(|_| is_overtaken).map(|calls| doubts.at(calls.operator));
+        self.contacts.overtaking = places.max_by_key(|place| place.prevents(Doubt::OVERTAKEN_INPUT));
+        let waits = self.contacts.overtaking.as_ref().is_some_and(|place| place.prevents(Doubt::OVERTAKEN_INPUT));
+        self.machine.is_held = waits && !needs_batch;
+    }
+
+    /// Returns whether the next plan must not follow the clock, because it would overtake received records.
+    pub(super) fn lets_time_wait(&self) -> bool {
+        let Some(place) = &self.contacts.overtaking else { return false };
+        let waits = place.prevents(Doubt::OVERTAKEN_INPUT);
+        if !waits {
+            place.note(Doubt::OVERTAKEN_INPUT, 1, "a batch goes on without the records that wait for open calls");
+        }
+        waits
+    }
+
+    /// Returns when to look at the open calls again.
     pub(super) fn calls_due(&self, now: Instant) -> Option<Instant> {
-        self.machine.only_awaits_calls().then_some(now + STOP_STEP)
+        (self.machine.only_awaits_calls() || self.machine.is_held).then_some(now + CALLS_STEP)
     }
 
     /// Gives the open calls half of a graceful stop, and commits their outcomes. The next start sends the others again.

@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 
 use super::{Driver, Flow};
 use crate::engine::base::actor::Runtime;
-use crate::engine::base::machine::Event;
+use crate::engine::base::machine::{Event, StopPace};
 use crate::engine::base::plans;
 use crate::engine::parts::alarm::Alarm;
 use crate::stream::Cadence;
@@ -118,6 +118,16 @@ impl Driver {
             && self.inputs.may_be_behind()
             && self.outputs.committer.idle_until().is_some();
         looks.then(|| self.rhythm.look_at.unwrap_or(now))
+    }
+
+    /// Keeps a stop from running ahead of the clock with the batches that only the engine's limits make necessary.
+    pub(super) fn stop_pace(&self) -> StopPace {
+        let is_limited = || self.inputs.limit_a_stop() || self.contacts.open_calls().any(|calls| calls.needs_batch);
+        match self.clock.is_stopping() && !self.clock.is_manual && is_limited() {
+            true if self.rhythm.may_hurry => StopPace::Between,
+            true if self.contacts.goes_by_arrival => StopPace::WithClock,
+            _ => StopPace::Ahead,
+        }
     }
 
     pub(super) fn hurry(&mut self) -> Flow {

@@ -19,7 +19,7 @@ use crate::engine::parts::workers::{Computed, Job};
 use crate::rdd::{Probe, Skipped, Strand};
 use crate::stream::{Occasion, OutputTarget};
 
-/// Maximum duration of the search in one batch.
+/// Maximum duration of the search for one record.
 pub(super) const LIMIT: Duration = Duration::from_secs(300);
 
 /// Maximum number of findings of which all pairs are tried.
@@ -247,6 +247,7 @@ impl Search<'_> {
             }
             next.record.reason = error.to_string().chars().take(REASON_CHARS).collect();
             self.found.push(next);
+            self.deadline = self.driver.clock.now() + LIMIT;
             good = bad;
         }
         self.acquit()

@@ -16,6 +16,7 @@ use crate::engine::base::manifest::Manifest;
 use crate::engine::base::memory::Memory;
 use crate::engine::base::routes;
 use crate::engine::base::settings::Settings;
+use crate::engine::parts::arrivals::ArrivalTimes;
 use crate::engine::parts::inputs::Inputs;
 use crate::engine::parts::lookout::Lookout;
 use crate::engine::parts::mailbox::Mailbox;
@@ -129,9 +130,11 @@ impl Opened {
         let mut inputs = Inputs::new(&mut parts, &settings, &journal.plans, manifest, saved_records);
         let lookout =
             runtime.has_threads().then(|| Lookout::start(settings.application.clone(), status.clone())).transpose()?;
+        let planned = journal.planned();
+        let arrivals = ArrivalTimes::new(clock.clone(), settings.interval_ms(), &mut journal.plans, planned);
         let clock = BatchClock::new(runtime, clock);
         inputs.capacity.take_if(|_| clock.is_manual);
-        inputs.follows_arrivals = goes_by_time && !clock.is_manual;
+        inputs.arrivals = (goes_by_time && !clock.is_manual).then(|| Arc::new(arrivals));
         inputs.at_work = status.read().source_at_work.clone();
         let schedule = Schedule {
             zero: manifest.zero,

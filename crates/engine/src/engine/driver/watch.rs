@@ -67,6 +67,7 @@ impl Driver {
 
     pub(super) fn show_clock(&self) {
         let (lead_ms, offset_ms, now_ms) = (self.notable_lead_ms(), self.clock.offset_ms(), self.clock.now_ms());
+        self.inputs.arrivals.iter().for_each(|arrivals| arrivals.offset_ms.store(offset_ms, Ordering::Relaxed));
         let mut shown = self.reporting.status.read();
         let is_news = shown.lead_ms.is_none();
         (shown.lead_ms, shown.offset_ms, shown.active_ms) = (lead_ms, offset_ms, now_ms);

@@ -10,6 +10,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
+use super::arrivals::ArrivalTimes;
 use super::committer::AtWork;
 use super::holds::{Budgets, Holds, Moment};
 use super::mailbox::{Mailbox, Message};
@@ -49,8 +50,8 @@ pub(crate) struct Inputs {
     begun: Option<UnloggedPlan>,
     batch_interval: Duration,
     pub(crate) missed: Missed,
-    /// Results depend on the batch of a record, so missed batches get what has arrived in their time.
-    pub(crate) follows_arrivals: bool,
+    /// Set if results depend on the batch of a record. Missed batches then get what has arrived in their time.
+    pub(crate) arrivals: Option<Arc<ArrivalTimes>>,
     pub(crate) pace: Pace,
     /// `None` with a manual clock.
     pub(crate) capacity: Option<Capacity>,
@@ -67,6 +68,8 @@ pub(crate) struct Inputs {
     has_calls: bool,
     /// No record belongs to an earlier batch.
     woken: BatchTime,
+    /// By source: when the oldest record that the newest plan has left behind has arrived, in ms.
+    left_since: BTreeMap<usize, u64>,
 }
 
 /// A plan that is not in the log yet. After a failure it is completed later with the same batches, because a source
@@ -148,13 +151,14 @@ impl Inputs {
             pace: Pace::new(settings.batch_interval, saved_records, plans.iter().map(BatchPlan::records).max())
                 .with_calls(in_flight, max_open),
             capacity: Some(Capacity::new(settings.batch_interval, proven, in_flight, settings.limits.batch())),
-            follows_arrivals: false,
+            arrivals: None,
             has_rates: settings.backpressure.is_some(),
             at_work: AtWork::default(),
             align_ms: settings.align_ms,
             is_idle: false,
             is_full: false,
             woken: plans.woken,
+            left_since: BTreeMap::new(),
             has_calls: in_flight.or(max_open).is_some(),
         }
     }
@@ -192,12 +196,13 @@ impl Inputs {
                     let _ = driver.send(Message::SourceFailed { source: name.clone(), error });
                 }
             };
-            let blocks = BlockLog::tracked(
+            let mut blocks = BlockLog::tracked(
                 (*log).clone(),
                 source.name(),
                 self.budgets.of(number).clone(),
                 self.unplanned.clone(),
             );
+            blocks.arrivals = self.arrivals.clone().map(|arrivals| arrivals as _);
             let start = SourceStart {
                 name: source.name().to_string(),
                 application: settings.application.clone(),
@@ -317,6 +322,7 @@ impl Inputs {
     pub(crate) fn planned(&mut self, plan: &BatchPlan) {
         self.is_idle = plan.records() == 0;
         self.continue_rounds();
+        self.arrivals.iter().for_each(|arrivals| arrivals.planned(plan.last));
         for (source, positions) in plan.sources.iter().zip(&mut self.positions) {
             source.plan.blocks.iter().for_each(|block| self.unplanned.remove(*block));
             *positions = Some(source.plan.positions.clone());

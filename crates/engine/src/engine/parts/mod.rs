@@ -3,6 +3,7 @@
 
 pub(crate) mod accumulator_totals;
 pub(crate) mod alarm;
+pub(crate) mod arrivals;
 pub(crate) mod barriers;
 pub(crate) mod checkpoint_writer;
 pub(crate) mod committer;

@@ -44,7 +44,7 @@ impl<'g, K: Key, V: Send + 'static> DStream<'g, (K, V)> {
         let shared = Arc::new(Shared { f, tables: tables.clone(), salts: Arc::default(), bucket_ms: self.slide_ms });
         graph.add_operator(expiry.clone());
         let (times, salts) = (expiry.clone(), shared.salts.clone());
-        graph.schedule(Box::new(move |env| Times::due_ms(&times.operator()?, &salts, env)));
+        graph.schedule_by_arrival(Box::new(move |env| Times::due_ms(&times.operator()?, &salts, env)));
         let mut stream = self.keyed_operator(name, C::KIND, KeyedState::add_rows, move |batch, _| {
             Ok(CollectionRdd { batch, expiry: expiry.operator()?, shared: shared.clone() })
         });

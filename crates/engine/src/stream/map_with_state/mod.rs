@@ -167,7 +167,7 @@ impl<'g, T: Send + 'static> DStream<'g, T> {
     fn follow_batch_time(&self) {
         self.graph.with_parts(|parts| parts.needs_every_batch = true);
         if let Some(operator) = self.operator.clone() {
-            self.graph.schedule(Box::new(move |env| operator.due_ms(env)));
+            self.graph.schedule_by_arrival(Box::new(move |env| operator.due_ms(env)));
         }
     }
 

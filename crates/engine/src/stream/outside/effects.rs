@@ -72,7 +72,8 @@ impl<'g, K: Key + Clone, R: Value> DStream<'g, (K, R)> {
         let keyed = KeyedState::<K, Open<R>>::new(name.clone(), KIND, graph.key_type::<K>(&name), None);
         graph.add_operator(keyed.clone());
         graph.add_readable(Readable::new::<K, Open<R>>(&name, keyed.clone(), &keyed.access));
-        let outbox = Arc::new(Outbox { calls, signals: graph.outside().signals.clone(), state: Mutex::default() });
+        let signals = graph.outside().signals.clone();
+        let outbox = Arc::new(Outbox { operator: name.clone(), calls, signals, state: Mutex::default() });
         graph.with_parts(|parts| parts.after_commit.push(outbox.clone()));
         let (job, outside) = (Box::new(jobs(call)), graph.outside());
         let (due, ids_made) = (DueCalls::new::<K>(&graph, &name), AtomicU64::new(0));
@@ -336,8 +337,8 @@ fn uuid_of(bits: u128) -> String {
 }
 
 /// How far the calls of an operator are.
-#[derive(Clone, Copy)]
 pub(crate) struct OpenCalls {
+    pub(crate) operator: Arc<str>,
     /// Those whose outcome is in no batch.
     pub(crate) open: usize,
     /// How many of them have a result.
@@ -351,13 +352,14 @@ pub(crate) struct OpenCalls {
 
 impl OpenCalls {
     /// Returns whether the sources have to wait.
-    pub(crate) fn is_full(self) -> bool {
+    pub(crate) fn is_full(&self) -> bool {
         (self.open - self.answered).saturating_sub(self.excused) >= self.limit
     }
 }
 
 /// The open requests in memory.
 struct Outbox {
+    operator: Arc<str>,
     calls: Calls,
     signals: Arc<Signals>,
     state: Mutex<OutboxState>,
@@ -411,6 +413,7 @@ impl AfterCommit for Outbox {
         let state = self.lock();
         let answered = state.sender.as_ref().map_or(0, Sender::answered);
         Some(OpenCalls {
+            operator: self.operator.clone(),
             open: state.open,
             answered,
             excused: state.sender.as_ref().map_or(0, Sender::stuck).max(state.inherited),

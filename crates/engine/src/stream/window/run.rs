@@ -142,7 +142,7 @@ pub(super) fn stream<'g, T: Value, W: Slide<T>>(
         .divide
         .get_or_init(|| Box::new(move |panes, heritage| inherit::panes(panes, heritage, &*work, slide_ms, tumbles)));
     let (rows, work) = (panes.clone(), window.work.clone());
-    parent.graph.schedule(Box::new(move |env| {
+    parent.graph.schedule_by_arrival(Box::new(move |env| {
         // A window can put out keys whose panes have all left.
         let has_keys = (0..env.partitions).any(|partition| work.has_keys(partition));
         Ok(if rows.operator()?.keys() == 0 && !has_keys {

@@ -117,6 +117,9 @@ doubts! {
     UNFINISHED_STOP "unfinished_stop": Shown,
         "A graceful stop has no time for all that was received. The next start processes the rest.",
         both: "Start again, or raise `graceful_stop_timeout`.";
+    OVERTAKEN_INPUT "overtaken_input": SafeDefault("lets batch time wait for them"),
+        "Timers, timeouts and windows by arrival go on while `max_open` holds back records that have arrived in time.",
+        both: "Choose the edition, or raise `max_open`. If timers must fire while the service is away, allow the doubt.";
     TIMER_BEHIND_BATCHES "timer_behind_batches": Shown,
         "While batch time is ahead of the clock, a timer is set for a time between the two. It waits for the clock.",
         both: "Count timers from the time of the batch, or use event time.";

@@ -15,6 +15,18 @@ pub(super) enum Stop {
     Withdrawn,
 }
 
+/// When a stop plans its next batch. Each one that is ahead of the clock ages the state by an interval.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(crate) enum StopPace {
+    /// At once, for the next interval.
+    #[default]
+    Ahead,
+    /// At once, and between two intervals unless the next one is due.
+    Between,
+    /// For the next interval, when the clock has reached the last one.
+    WithClock,
+}
+
 impl Stop {
     pub(super) fn recovered(&mut self) {
         *self = match *self {
@@ -45,15 +57,26 @@ impl Machine {
         commands.push(command);
     }
 
-    /// Plans the next batch without waiting for the clock, if a source has more.
+    /// Returns when a stop that waits for the clock goes on, in ms.
+    pub(crate) fn stop_due_ms(&self) -> Option<u64> {
+        Some(self.planned.as_ms()).filter(|_| self.stop == Stop::OwesPlan && self.awaits_clock())
+    }
+
+    fn awaits_clock(&self) -> bool {
+        self.stop_pace == StopPace::WithClock && self.planned.as_ms() > self.now_ms
+    }
+
+    /// Plans the next batch, if a source has more.
     pub(super) fn drain(&mut self, waiting: bool, commands: &mut Vec<Command>) {
         let Phase::Draining { drained } = self.phase else { return };
         if !waiting || self.stop >= Stop::Late {
             self.phase = Phase::Draining { drained: true };
-        } else if !drained && self.is_overloaded() {
+        } else if !drained && (self.is_overloaded() || self.awaits_clock()) {
             self.stop = Stop::OwesPlan;
         } else {
-            let time = self.next_time();
+            let between = BatchTime::from_ms(self.now_ms.max(self.planned.as_ms() + 1));
+            let time =
+                if self.stop_pace == StopPace::Between { between.min(self.next_time()) } else { self.next_time() };
             self.stop = Stop::InTime;
             commands.push(Command::Plan { time, until: time });
         }

@@ -2,9 +2,11 @@
 
 use std::task::Waker;
 
-use super::{Inputs, PlanLimits};
+use super::{Inputs, PlanLimits, UnloggedPlan};
 use crate::engine::base::missed::Extent;
 use crate::engine::base::pace::last_of;
+use crate::engine::base::plan_rules;
+use crate::stream::AnySource;
 use millpond_connector::error::{Error, Result};
 use millpond_connector::source::{PlanRequest, Replay};
 use millpond_connector::time::BatchTime;
@@ -28,7 +30,7 @@ impl Inputs {
             // With a rate limit, each missed batch takes its share of the pending records.
             let under_rate = max_records.is_some() && source.has_pending();
             let since = if under_rate { Ok(Some(time)) } else { source.pending_since(&request) };
-            let follows = self.follows_arrivals && matches!(since, Ok(None));
+            let follows = self.arrivals.is_some() && matches!(since, Ok(None));
             let arrival = if follows { source.follow_arrivals(until) } else { Ok(None) };
             let failed = |error: Error| error.context(format!("source `{}`", source.name()));
             let (since, arrival) = (since.map_err(failed)?, arrival.map_err(failed)?);
@@ -45,6 +47,25 @@ impl Inputs {
         // batch is planned separately.
         let limit = if limits.state_fits { self.pace.missed_batches() } else { 1 };
         Ok(self.missed.extent(time, until, &due, limit))
+    }
+
+    /// Adds to a plan in how much time its input has arrived. `left_since` returns the arrival of the oldest record that is in no plan.
+    pub(crate) fn note_span(
+        &mut self,
+        plan: &mut UnloggedPlan,
+        mut left_since: impl FnMut(&dyn AnySource) -> Option<u64>,
+    ) {
+        let interval_ms = self.missed.interval_ms;
+        let (from_ms, to_ms) = (plan.extent.first.as_ms().saturating_sub(interval_ms), plan.extent.last.as_ms());
+        let (before, mut span_ms) = (std::mem::take(&mut self.left_since), to_ms - from_ms);
+        for (number, of) in &plan.sources {
+            let left_ms = left_since(&*self.sources[*number]);
+            self.left_since.extend(left_ms.map(|ms| (*number, ms)));
+            if let Some(since_ms) = before.get(number).filter(|_| of.plan.records > 0) {
+                span_ms = span_ms.max(left_ms.unwrap_or(to_ms).saturating_sub(*since_ms));
+            }
+        }
+        plan.tables.extend((span_ms >= 2 * interval_ms).then(|| (plan_rules::SPAN.into(), span_ms)));
     }
 
     /// Returns whether no source has anything for a batch. Those that log their records get the waker `of_logged`.

@@ -47,6 +47,17 @@ impl Inputs {
         self.capacity.as_ref().map_or(u64::MAX, Capacity::records)
     }
 
+    /// Returns whether the limits have kept records out of the last plan that a graceful stop must take.
+    pub(crate) fn limit_a_stop(&self) -> bool {
+        self.have_positions() && self.active(true).any(|(_, source)| source.is_behind() && source.has_pending())
+    }
+
+    /// Returns whether records wait that would get the batches of their arrival.
+    pub(crate) fn have_timed_arrivals(&self) -> bool {
+        self.arrivals.is_some()
+            && self.sources.iter().any(|source| source.replay() == Replay::FromLog && source.has_pending())
+    }
+
     /// Returns whether a source has its records only in memory.
     pub(crate) fn can_lose_records(&self) -> bool {
         self.sources.iter().any(|source| source.replay() == Replay::None)

@@ -32,3 +32,26 @@ fn a_batch_that_somebody_has_seen_is_finished() {
     assert_eq!(machine.handle(Event::Withdrawn { after: T(2000) }), []);
     assert_eq!(machine.handle(computed(2000)), [Command::Commit { batch: T(2000) }]);
 }
+
+#[test]
+fn a_stop_with_a_backlog_is_at_most_one_interval_ahead_of_the_clock() {
+    let next = |pace| {
+        let mut machine = machine(10);
+        machine.stop_pace = pace;
+        [planned(1000), Event::Tick(1400), Event::StopGracefully]
+            .into_iter()
+            .for_each(|event| drop(machine.handle(event)));
+        let mut times = Vec::new();
+        let mut event = Event::Waiting(true);
+        while let [Command::Plan { time, .. }] = machine.handle(event)[..]
+            && times.len() < 3
+        {
+            times.push(time.as_ms());
+            event = Event::Planned { plan: Planned { first: time, last: time, records: 1 }, waiting: true };
+        }
+        (times, machine.stop_due_ms())
+    };
+    assert_eq!(next(StopPace::Ahead), (vec![2000, 3000, 4000], None));
+    assert_eq!(next(StopPace::Between), (vec![1400, 1401, 1402], None));
+    assert_eq!(next(StopPace::WithClock), (vec![2000], Some(2000)));
+}
