@@ -72,7 +72,31 @@ def test_pushes_that_open_calls_hold_back_keep_their_time_through_a_stop(tmp_pat
     assert lines_in(tmp_path / "alarms") == ["pump is offline"]
 
 
-def test_pushes_of_an_outage_keep_their_time_through_a_restart(tmp_path):
+@pytest.mark.parametrize("counts_batches", [False, True])
+def test_outcomes_are_committed_while_batch_time_waits(tmp_path, counts_batches):
+    app, channel, orders = application(edition=2)
+
+    async def charge(call):
+        await asyncio.sleep(1)
+        return call.request
+
+    async def mail(call):
+        return lines_in(tmp_path / "receipts").index(str(call.request))
+
+    orders.map_with_state("alive", watch, timeout=100).sink("alarms", mp.FileSink("alarms"))
+    orders.call_after_commit("charge", charge).map(lambda pair: pair[1]).sink("receipts", mp.FileSink("receipts"))
+    orders.call_after_commit("mail", mail, mp.Calls(max_open=2)).sink("mails", mp.FileSink("mails"))
+    if counts_batches:
+        orders.count().sink("counts", mp.FileSink("counts"))
+    with app.start() as running:
+        for number in range(1, 5):
+            channel.push_blocking((number, number))
+            time.sleep(0.2)
+        wait(running, "all mails", lambda: len(lines_in(tmp_path / "mails")) == 4)
+
+
+@pytest.mark.parametrize(("count", "pause"), [(80, 0.1), (3, 3)])
+def test_pushes_of_an_outage_keep_their_time_through_a_restart(tmp_path, count, pause):
     store = Store()
 
     def start():
@@ -82,17 +106,19 @@ def test_pushes_of_an_outage_keep_their_time_through_a_restart(tmp_path):
         return app.start(), channel
 
     running, channel = start()
-    for beat in range(1, 81):
-        store.is_away = beat > 5
-        channel.push_blocking(("pump", beat))
-        time.sleep(0.1)
+    channel.push_blocking(("pump", 1))
+    processed(running)
+    store.is_away = True
+    for _ in range(count):
+        time.sleep(pause)
+        channel.push_blocking(("pump", 1))
     running.stop()
     store.is_away = False
     running, channel = start()
     with running:
-        channel.push_blocking(("pump", 81))
+        channel.push_blocking(("pump", 1))
         processed(running)
-    assert (lines_in(tmp_path / "alarms"), len(store.records)) == ([], 81)
+    assert (lines_in(tmp_path / "alarms"), len(store.records)) == ([], count + 2)
 
 
 @pytest.mark.parametrize("counts_batches", [False, True])
@@ -159,7 +185,7 @@ def numbers_of(app, texts, store):
     app.dead_letters(2).map(lambda letter: letter.origin).sink("dead", mp.FileSink("dead"))
 
 
-@pytest.mark.parametrize("kind", ["pushes", "topic"])
+@pytest.mark.parametrize("kind", ["pushes", "pushes and a restart", "topic"])
 def test_the_limit_of_dead_letters_counts_for_each_interval_of_downtime_or_of_an_outage(tmp_path, request, kind):
     store, topic = Store(), tmp_path.name
 
@@ -172,8 +198,8 @@ def test_the_limit_of_dead_letters_counts_for_each_interval_of_downtime_or_of_an
 
     def send(texts):
         for text in texts:
-            channel.push_blocking(text) if kind == "pushes" else produce(brokers, topic, [text], partition=0)
-            time.sleep(0.2)
+            channel.push_blocking(text) if kind != "topic" else produce(brokers, topic, [text], partition=0)
+            time.sleep(0.25)
 
     if kind == "topic":
         create(brokers := request.getfixturevalue("brokers"), topic, partitions=1)
@@ -182,10 +208,12 @@ def test_the_limit_of_dead_letters_counts_for_each_interval_of_downtime_or_of_an
     wait(running, "the first number", lambda: store.records)
     if kind == "topic":
         running.stop_gracefully()
-    store.is_away = kind == "pushes"
+    store.is_away = True
     send(["2", *12 * ["x"], "3"])
+    if kind == "pushes and a restart":
+        running.stop()
     store.is_away = False
-    with start()[0] if kind == "topic" else running as running:
+    with running if kind == "pushes" else start()[0] as running:
         wait(running, "the backlog", lambda: len(store.records) == 3)
     assert (store.records, len(lines_in(tmp_path / "dead"))) == ([1, 2, 3], 12)
 

@@ -102,6 +102,28 @@ def test_what_another_sink_has_committed_is_skipped_if_that_is_accepted(has_call
     assert other.records == [["-1"], ["7"], ["8"]]
 
 
+def test_a_record_that_is_skipped_although_another_sink_has_it_makes_no_call():
+    store, other, calls = Checked(), Store(), []
+    first = mp.TransactionalSink(lambda: other)
+
+    async def charge(call):
+        calls.append(call.request)
+
+    def build(_, pairs):
+        pairs.call_after_commit("charges", charge).sink("charged", mp.FileSink("charged"))
+        return pairs
+
+    def refuses(*pushed):
+        with pytest.raises(mp.TaskFailed, match="a check has failed") as raised:
+            run(build, store, 1, *pushed, first=first)
+        return str(raised.value)
+
+    refuses(("bob", "-1"))
+    command("skip", "pond", *refused_origin(refuses))
+    command(*re.search(r"`[^`]*millpond (accept [^`]*)`", refuses())[1].split())
+    assert (run(build, store, 1, ("bob", "7"), first=first), calls) == ([("bob", "7")], ["7"])
+
+
 @dataclass
 class Sale:
     shop: str

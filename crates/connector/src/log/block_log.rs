@@ -240,7 +240,7 @@ impl Unplanned {
 pub trait Arrivals: Send + Sync {
     fn now(&self) -> BatchTime;
 
-    /// Returns what to log before a block that has to wait behind others.
+    /// Returns what to log before the next block, if its plan may be late.
     fn note(&self) -> Option<LogEntry>;
 
     /// Returns what an earlier process has logged for a block.
@@ -362,7 +362,7 @@ impl BlockLog {
 
     /// Holds the log from its current end, because the position of the next block is not known yet.
     fn begin_append(&self) -> BlockId {
-        let note = self.arrivals.as_ref().filter(|_| self.unplanned.oldest().is_some()).and_then(|times| times.note());
+        let note = self.arrivals.as_ref().and_then(|times| times.note());
         let before = self.log.end();
         self.unplanned.add(before);
         // The block meets the same error.

@@ -67,7 +67,7 @@ impl Driver {
         if self.is_idle(until)? {
             return Ok(Event::Idle);
         }
-        let until = if self.lets_time_wait() { time } else { until };
+        let (time, until) = self.waiting_time(time).map_or((time, until), |time| (time, time));
         let limits = PlanLimits {
             observer: &self.reporting.observer,
             state_fits: self.state.fits_into(self.settings.limits.state),
@@ -78,7 +78,7 @@ impl Driver {
             elapsed_ms: self.machine.elapsed_ms(time),
         };
         let mut plan = self.inputs.plan(time, until, &limits)?;
-        if limits.rules >= Rules::Third && self.counts_letters_by_arrival() {
+        if limits.rules >= Rules::Third && self.inputs.notes_spans {
             let (metrics, planned_ms) = (self.reporting.observer.metrics(), self.machine.planned.as_ms());
             let now_ms = self.clock.now_ms();
             self.inputs.note_span(&mut plan, |source| {

@@ -148,7 +148,9 @@ impl Driver {
     /// Returns the newest batch that orders cannot change. If only some sinks have one, `accept` opens it for the others.
     pub(super) fn closed_until(&self) -> BatchTime {
         let fixed = self.fixed_until();
-        if self.is_accepted_by_order(fixed) { self.machine.committed.min(fixed) } else { fixed }
+        // Otherwise all sinks of an earlier start may have had it.
+        let is_known = self.has_cursors() && self.contacts.added.is_empty();
+        if is_known && self.is_accepted_by_order(fixed) { self.machine.committed.min(fixed) } else { fixed }
     }
 
     /// If the start has found no failed plan, orders to skip end with the plan that has all the input which waited then.
@@ -254,11 +256,6 @@ impl Driver {
 
     fn is_accepted_by_order(&self, replayed: BatchTime) -> bool {
         self.on_call.open.iter().any(|given| matches!(given.order, Order::Accept { batch } if batch >= replayed))
-    }
-
-    /// Returns whether the limit of dead letters holds for each interval in which the input of a batch has arrived.
-    pub(super) fn counts_letters_by_arrival(&self) -> bool {
-        self.settings.edition.number > 1 && self.contacts.outside.dead_letters.get().is_some()
     }
 
     /// Returns how many failing records a batch may leave out, and the order that allows it.

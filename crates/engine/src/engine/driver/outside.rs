@@ -119,6 +119,8 @@ impl Driver {
     /// Returns what the operators need to know about a batch.
     pub(super) fn occasion(&self, batch: BatchTime) -> Occasion {
         let is_fixed = self.is_fixed(batch);
+        let to_skip =
+            if self.is_following() || batch <= self.closed_until() { Vec::new() } else { self.to_skip(batch) };
         let unlogged = self.contacts.unlogged.get(&batch).filter(|_| !is_fixed).cloned();
         let mut answers = unlogged.unwrap_or_else(|| self.journal.plans.answers(batch));
         let mut tables = self.journal.plans.get(batch).map(plan_rules::tables).unwrap_or_default();
@@ -136,7 +138,8 @@ impl Driver {
             tables,
             is_live: !is_fixed && batch >= self.journal.plans.answered(),
             is_news: !self.is_following() && batch > self.contacts.published,
-            to_skip: if self.is_following() || batch <= self.closed_until() { Vec::new() } else { self.to_skip(batch) },
+            keeps_calls: is_fixed && to_skip.is_empty(),
+            to_skip,
             lead_ms: self.journal.plans.get(batch).and_then(plan_rules::lead_ms),
             run: self.journal.run,
             added: self.contacts.added.clone(),
@@ -218,27 +221,30 @@ impl Driver {
         self.barriers.add(barrier, (self.journal.log.end(), round), self.clock.now());
     }
 
-    /// Holds the sources while too many calls are open. If batch time waits too, only calls that cannot go on without it get a batch.
+    /// Holds the sources while too many calls are open. If batch time waits too, only outcomes get batches.
     pub(super) fn hold_for_calls(&mut self) {
         let full = Vec::from_iter(self.contacts.open_calls().filter(OpenCalls::is_full));
         self.inputs.is_full = !full.is_empty();
         let is_overtaken = self.inputs.is_full && self.contacts.goes_by_arrival && self.inputs.have_timed_arrivals();
-        let needs_batch = self.machine.computed == self.machine.planned && full.iter().any(|calls| calls.needs_batch);
         let doubts = &self.reporting.observer.metrics().doubts;
         let places = full.into_iter().filter(|_| is_overtaken).map(|calls| doubts.at(calls.operator));
         self.contacts.overtaking = places.max_by_key(|place| place.prevents(Doubt::OVERTAKEN_INPUT));
         let waits = self.contacts.overtaking.as_ref().is_some_and(|place| place.prevents(Doubt::OVERTAKEN_INPUT));
-        self.machine.is_held = waits && !needs_batch;
+        // A batch that takes a whole interval is spent only when no further outcome is in sight.
+        let has_work = |calls: OpenCalls| {
+            calls.needs_batch || calls.answered > 0 && (self.may_plan_between() || calls.awaited() == 0)
+        };
+        self.machine.is_held = waits && !(self.has_rested() && self.contacts.open_calls().any(has_work));
     }
 
-    /// Returns whether the next plan must not follow the clock, because it would overtake received records.
-    pub(super) fn lets_time_wait(&self) -> bool {
-        let Some(place) = &self.contacts.overtaking else { return false };
-        let waits = place.prevents(Doubt::OVERTAKEN_INPUT);
-        if !waits {
+    /// Returns the time of a batch that must not follow the clock, because it would overtake received records.
+    pub(super) fn waiting_time(&self, next: BatchTime) -> Option<BatchTime> {
+        let place = self.contacts.overtaking.as_ref()?;
+        if !place.prevents(Doubt::OVERTAKEN_INPUT) {
             place.note(Doubt::OVERTAKEN_INPUT, 1, "a batch goes on without the records that wait for open calls");
+            return None;
         }
-        waits
+        Some(if self.may_plan_between() { self.machine.planned + Duration::from_millis(1) } else { next })
     }
 
     /// Returns when to look at the open calls again.

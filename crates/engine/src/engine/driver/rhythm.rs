@@ -111,12 +111,20 @@ impl Driver {
         self.inputs.are_idle(until, &Waker::from(Arc::new(silence)), &Waker::from(alarm))
     }
 
+    /// Returns whether the program and its sinks take batches between two multiples of the interval.
+    pub(super) fn may_plan_between(&self) -> bool {
+        self.rhythm.may_hurry && self.outputs.committer.idle_until().is_some()
+    }
+
+    /// Returns whether the newest plan is computed, and old enough for a further one that the clock has not asked for.
+    pub(super) fn has_rested(&self) -> bool {
+        self.machine.computed == self.machine.planned && self.rhythm.look_at.is_none_or(|at| at <= self.clock.now())
+    }
+
     /// Returns when [`hurry`](Self::hurry) has something to do.
     pub(super) fn backlog_due(&self, now: Instant) -> Option<Instant> {
-        let looks = self.rhythm.may_hurry
-            && self.machine.has_room()
-            && self.inputs.may_be_behind()
-            && self.outputs.committer.idle_until().is_some();
+        let looks =
+            self.machine.has_room() && !self.machine.is_held && self.inputs.may_be_behind() && self.may_plan_between();
         looks.then(|| self.rhythm.look_at.unwrap_or(now))
     }
 
@@ -124,7 +132,7 @@ impl Driver {
     pub(super) fn stop_pace(&self) -> StopPace {
         let is_limited = || self.inputs.limit_a_stop() || self.contacts.open_calls().any(|calls| calls.needs_batch);
         match self.clock.is_stopping() && !self.clock.is_manual && is_limited() {
-            true if self.rhythm.may_hurry => StopPace::Between,
+            true if self.may_plan_between() => StopPace::Between,
             true if self.contacts.goes_by_arrival => StopPace::WithClock,
             _ => StopPace::Ahead,
         }

@@ -134,7 +134,7 @@ impl Opened {
         let arrivals = ArrivalTimes::new(clock.clone(), settings.interval_ms(), &mut journal.plans, planned);
         let clock = BatchClock::new(runtime, clock);
         inputs.capacity.take_if(|_| clock.is_manual);
-        inputs.arrivals = (goes_by_time && !clock.is_manual).then(|| Arc::new(arrivals));
+        inputs.arrivals = ((goes_by_time || inputs.notes_spans) && !clock.is_manual).then(|| Arc::new(arrivals));
         inputs.at_work = status.read().source_at_work.clone();
         let schedule = Schedule {
             zero: manifest.zero,

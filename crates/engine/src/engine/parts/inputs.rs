@@ -68,6 +68,8 @@ pub(crate) struct Inputs {
     has_calls: bool,
     /// No record belongs to an earlier batch.
     woken: BatchTime,
+    /// The limit of dead letters holds for each interval in which the input of a batch has arrived.
+    pub(crate) notes_spans: bool,
     /// By source: when the oldest record that the newest plan has left behind has arrived, in ms.
     left_since: BTreeMap<usize, u64>,
 }
@@ -158,6 +160,7 @@ impl Inputs {
             is_idle: false,
             is_full: false,
             woken: plans.woken,
+            notes_spans: settings.edition.number > 1 && parts.outside.dead_letters.get().is_some(),
             left_since: BTreeMap::new(),
             has_calls: in_flight.or(max_open).is_some(),
         }

@@ -275,7 +275,7 @@ impl<K: Key + Clone, R: Value> Effects<K, R> {
             self.outside.check_new("requests", &self.name)?;
         }
         // Like output, committed calls stay as they are, even if the user accepts a replay that differs.
-        if !differs || self.outside.occasion().is_fixed {
+        if !differs || self.outside.occasion().keeps_calls {
             return Ok(recorded);
         }
         let entries = Vec::from_iter(calls.iter().map(|((key, request), call)| (&key[..], &*call.id, &request[..])));
@@ -353,7 +353,12 @@ pub(crate) struct OpenCalls {
 impl OpenCalls {
     /// Returns whether the sources have to wait.
     pub(crate) fn is_full(&self) -> bool {
-        (self.open - self.answered).saturating_sub(self.excused) >= self.limit
+        self.awaited() >= self.limit
+    }
+
+    /// Returns how many should still get a result.
+    pub(crate) fn awaited(&self) -> usize {
+        (self.open - self.answered).saturating_sub(self.excused)
     }
 }
 

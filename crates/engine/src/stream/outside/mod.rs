@@ -43,7 +43,9 @@ pub(crate) struct Occasion {
     pub(crate) answers: Answers,
     /// A sink may have the batch, so it must come out as before.
     pub(crate) is_fixed: bool,
-    /// The user has accepted that it may not.
+    /// Its calls may have been sent.
+    pub(crate) keeps_calls: bool,
+    /// The user has accepted that it may not come out so.
     pub(crate) may_differ: bool,
     /// The parts that the program lacked when it committed.
     pub(crate) added: Arc<[String]>,
