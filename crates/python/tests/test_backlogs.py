@@ -46,7 +46,7 @@ def test_timeouts_do_not_overtake_the_pushes_that_open_calls_hold_back(tmp_path)
 
 
 @pytest.mark.parametrize("edition", [None, 2])
-def test_doubt_overtaken_input(tmp_path, edition):
+def test_overtaken_input(tmp_path, edition):
     app, channel, is_back = watched(edition=edition)
     if edition:
         app.allow("overtaken_input", "mail")

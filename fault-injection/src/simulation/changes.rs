@@ -9,7 +9,7 @@ use millpond_connector::log::{BatchLog, LogEntry, ShortPlan};
 use millpond_wal::LocalBatchLog;
 
 use super::judge::Life;
-use super::log::withdrawn_after_ms;
+use super::log::{is_note, withdrawn_after_ms};
 use super::pipeline::{COUNTS, INPUT, LATE, OPERATORS, PUSHED, SINKS, operator};
 use super::start::log_options;
 use super::world::{World, snapshot_ms};
@@ -103,6 +103,7 @@ impl World {
         });
         for (at, entry) in entries {
             match entry {
+                LogEntry::Block(block) if is_note(&block) => {}
                 LogEntry::Block(block) => {
                     blocks.insert(at, known(&block.source));
                 }

@@ -5,7 +5,7 @@ use std::sync::{Arc, Mutex, PoisonError};
 
 use millpond::Result;
 use millpond::source::BlockId;
-use millpond_connector::log::{BatchLog, Done, LogEntry, ShortPlan};
+use millpond_connector::log::{BatchLog, Block, Done, LogEntry, ShortPlan};
 use millpond_wal::LocalBatchLog;
 
 use super::scheduler::Scheduler;
@@ -42,7 +42,7 @@ impl Acknowledged {
                     self.taken.insert(*block, self.planned_ms);
                 }
             }
-            (LogEntry::Block(_), _) => _ = self.blocks.insert(at),
+            (LogEntry::Block(block), _) if !is_note(block) => _ = self.blocks.insert(at),
             _ => {}
         }
     }
@@ -55,6 +55,11 @@ pub(super) struct WatchedLog {
     pub(super) acknowledged: Arc<Mutex<Acknowledged>>,
     /// Returns S. Nothing in the log is needed before it.
     pub(super) snapshot_ms: Box<dyn Fn() -> u64 + Send + Sync>,
+}
+
+/// Returns whether a block is a note of the engine. No plan takes it, and it has no records.
+pub(super) fn is_note(block: &Block) -> bool {
+    block.source == "/arrived"
 }
 
 /// Returns the batch after which an entry voids all plans.
