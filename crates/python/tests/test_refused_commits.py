@@ -56,22 +56,28 @@ def test_the_outcome_of_a_call_is_listed_and_given_up():
     assert sorted(run(build, store, 2)) == [("ada", "7"), ("bob", "failed")]
 
 
-def refused_origin(refuses):
+def refusal(build, store, first, *pushed):
+    with pytest.raises(mp.TaskFailed, match="a check has failed") as raised:
+        run(build, store, 1, *pushed, first=first)
+    return str(raised.value)
+
+
+def push_and_skip(build, store, first):
+    refusal(build, store, first, ("bob", "-1"))
     command("records", "pond")
-    refuses()
+    refusal(build, store, first)
     (refused,) = (line for line in map(json.loads, command("records", "pond").splitlines()) if "-1" in line["value"])
-    return refused["source"], refused["origin"]
+    command("skip", "pond", refused["source"], refused["origin"])
+
+
+def skip_and_accept(build, store, first):
+    push_and_skip(build, store, first)
+    command(*re.search(r"`[^`]*millpond (accept [^`]*)`", refusal(build, store, first))[1].split())
 
 
 def test_the_sink_commits_before_those_that_can_take_their_output_back(tmp_path):
     store = Checked()
-
-    def refuses(*pushed):
-        with pytest.raises(mp.TaskFailed, match="a check has failed"):
-            run(lambda _, pairs: pairs, store, 1, *pushed, first=mp.FileSink("first"))
-
-    refuses(("bob", "-1"))
-    command("skip", "pond", *refused_origin(refuses))
+    push_and_skip(lambda _, pairs: pairs, store, mp.FileSink("first"))
     assert run(lambda _, pairs: pairs, store, 1, ("ada", "7"), first=mp.FileSink("first")) == [("ada", "7")]
     assert lines_in(tmp_path / "first") == ["ada\t7"]
 
@@ -88,14 +94,7 @@ def test_what_another_sink_has_committed_is_skipped_if_that_is_accepted(has_call
         outcomes = pairs.call_after_commit("charges", charge) if has_call else pairs
         return outcomes.map(lambda pair: ["failed" if isinstance(pair[1], mp.CallFailed) else pair[1]])
 
-    def refuses(*pushed):
-        with pytest.raises(mp.TaskFailed, match="a check has failed") as raised:
-            run(build, store, 1, *pushed, first=first)
-        return str(raised.value)
-
-    refuses(("bob", "-1"))
-    command("skip", "pond", *refused_origin(refuses))
-    command(*re.search(r"`[^`]*millpond (accept [^`]*)`", refuses())[1].split())
+    skip_and_accept(build, store, first)
     expected = has_call * [["failed"]] + [["7"]]
     assert run(build, store, len(expected), ("ada", "7"), first=first) == expected
     assert run(build, store, len(expected) + 1, ("ada", "8"), first=first) == [*expected, ["8"]]
@@ -113,14 +112,7 @@ def test_a_record_that_is_skipped_although_another_sink_has_it_makes_no_call():
         pairs.call_after_commit("charges", charge).sink("charged", mp.FileSink("charged"))
         return pairs
 
-    def refuses(*pushed):
-        with pytest.raises(mp.TaskFailed, match="a check has failed") as raised:
-            run(build, store, 1, *pushed, first=first)
-        return str(raised.value)
-
-    refuses(("bob", "-1"))
-    command("skip", "pond", *refused_origin(refuses))
-    command(*re.search(r"`[^`]*millpond (accept [^`]*)`", refuses())[1].split())
+    skip_and_accept(build, store, first)
     assert (run(build, store, 1, ("bob", "7"), first=first), calls) == ([("bob", "7")], ["7"])
 
 
