@@ -392,6 +392,10 @@ where
         true
     }
 
+    fn takes_pieces(&self) -> bool {
+        true
+    }
+
     fn idle_until(&self) -> Option<BatchTime> {
         self.commits.as_ref().map_or(Some(BatchTime::NEVER), Commits::idle_until)
     }

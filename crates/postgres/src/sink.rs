@@ -206,6 +206,10 @@ impl Sink for PostgresSink {
         true
     }
 
+    fn takes_pieces(&self) -> bool {
+        true
+    }
+
     fn idle_until(&self) -> Option<BatchTime> {
         Some(BatchTime::NEVER)
     }

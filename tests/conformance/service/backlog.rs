@@ -102,3 +102,20 @@ fn pushes_that_fill_the_memory_do_not_wait_for_the_clock() {
     running.stop_gracefully().unwrap();
     assert_eq!(app.output::<u64>(100).len(), 100);
 }
+
+#[test]
+fn only_a_sink_that_takes_pieces_gets_the_output_of_a_task_in_several_writes() {
+    for takes_pieces in [false, true] {
+        let (app, (pusher, pushed)) = (App::new(), channel());
+        let mut seen = app.out.lock();
+        (seen.shares_commits, seen.takes_pieces) = (true, takes_pieces);
+        drop(seen);
+        let running = start(app.builder().memory(64 << 20), |graph| {
+            app.sink(graph.source("in", pushed).flat_map(|count| std::iter::repeat_n("x".repeat(1000), count)));
+        });
+        pusher.push(20_000).wait().unwrap();
+        assert_eq!(app.output::<String>(20_000).len(), 20_000);
+        assert_eq!(app.out.lock().writes > 1, takes_pieces);
+        running.unwrap().stop().unwrap();
+    }
+}

@@ -83,6 +83,10 @@ pub(super) struct Seen {
     pub(super) batches: Vec<u64>,
     pub(super) is_down: bool,
     pub(super) needs_every_batch: bool,
+    pub(super) shares_commits: bool,
+    pub(super) takes_pieces: bool,
+    /// The calls of `write` with records.
+    pub(super) writes: usize,
     records: Vec<(u64, Vec<u8>)>,
     written: Vec<(u64, Vec<u8>)>,
     prepared: Option<Cursor>,
@@ -104,6 +108,14 @@ impl Sink for Probe {
         "probe".into()
     }
 
+    fn takes_several_batches(&self) -> bool {
+        self.lock().shares_commits
+    }
+
+    fn takes_pieces(&self) -> bool {
+        self.lock().takes_pieces
+    }
+
     fn idle_until(&self) -> Option<BatchTime> {
         (!self.lock().needs_every_batch).then_some(BatchTime::NEVER)
     }
@@ -121,6 +133,7 @@ impl Sink for Probe {
     }
 
     fn write(&mut self, batch: BatchTime, records: Records) -> Result<()> {
+        self.lock().writes += usize::from(!records.is_empty());
         self.lock().written.extend(records.iter().map(|record| (batch.as_ms(), record.value().unwrap().to_vec())));
         Ok(())
     }

@@ -137,6 +137,11 @@ pub trait Sink: Send + 'static {
         false
     }
 
+    /// Returns whether `write` may get large output of one task in several calls, which bounds its memory. Default: false.
+    fn takes_pieces(&self) -> bool {
+        false
+    }
+
     /// Returns the time before which the sink needs no batch without output; [`BatchTime::NEVER`] if it needs none. The engine asks
     /// after each commit. It may then leave out such batches, and add some between the multiples of the interval during a backlog.
     /// Default: `None`, and the sink gets one batch for each interval.
@@ -146,7 +151,7 @@ pub trait Sink: Send + 'static {
 
     /// Writes the complete output of one finished task of `batch`. Tasks of a batch may arrive in any order. Batches
     /// arrive in order; output of batches missed before the one that was begun is committed with it. A sink that
-    /// [takes several batches](Sink::takes_several_batches) gets output of several megabytes in pieces.
+    /// [takes pieces](Sink::takes_pieces) gets output of several megabytes in several calls.
     fn write(&mut self, batch: BatchTime, records: Records) -> Result<()>;
 
     /// Called after all output is written. Flushes it and stages `cursor`, so that only the commit remains.

@@ -397,6 +397,10 @@ impl Sink for KafkaSink {
         true
     }
 
+    fn takes_pieces(&self) -> bool {
+        true
+    }
+
     fn idle_until(&self) -> Option<BatchTime> {
         Some(BatchTime::NEVER)
     }

@@ -364,6 +364,10 @@ impl<E: Send + 'static> Sink for FileSink<E> {
         true
     }
 
+    fn takes_pieces(&self) -> bool {
+        true
+    }
+
     fn idle_until(&self) -> Option<BatchTime> {
         Some(self.roll.as_ref().and_then(Roll::due).unwrap_or(BatchTime::NEVER))
     }

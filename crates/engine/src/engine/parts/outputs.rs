@@ -75,9 +75,15 @@ impl SinkInfo {
         at_work: &AtWork,
     ) -> Result<(SinkInfo, NamedSink)> {
         let about = entry.sink.ask(Place::SinkDescribe, |sink| {
-            (sink.describe(), sink.guarantee(), sink.takes_several_batches(), sink.checks_in_commit())
+            (
+                sink.describe(),
+                sink.guarantee(),
+                sink.takes_several_batches(),
+                sink.takes_pieces(),
+                sink.checks_in_commit(),
+            )
         });
-        let (description, guarantee, shares, checks_in_commit) =
+        let (description, guarantee, shares, takes_pieces, checks_in_commit) =
             about.map_err(|error| error.context(format!("sink `{}`", entry.name)))?;
         let kept = manifest.sink(&entry.name);
         let is_introduced =
@@ -87,7 +93,7 @@ impl SinkInfo {
             description,
             guarantee,
             checks_in_commit,
-            takes_pieces: shares,
+            takes_pieces,
             cursor: None,
             is_fenced: false,
             introduced: !kept.is_some_and(|kept| kept.absent) && is_introduced,
