@@ -8,6 +8,7 @@ import millpond as mp
 import pytest
 from clusters import Site
 from conftest import until
+from test_changes import psql
 from test_connectors import create, produce
 
 KEYS = "abcdefgh"
@@ -203,6 +204,28 @@ def test_a_version_with_other_keys_or_a_missing_topic_or_table_does_not_get_read
             old.stop_gracefully()
             produce(site.brokers, site.input, "a")
             assert site.results(fit, 2) == [1, 2]
+
+
+@pytest.mark.parametrize("version", ["old", "new"])
+def test_a_process_that_cannot_use_an_existing_sink_does_not_get_ready(site, postgres, version):
+    def process(disk, version, address):
+        app = site.app(1, disk, only=None, program_version=version)
+        app.source("in", site.source()).map(lambda word: {"word": word}).sink("out", mp.PostgresSink(address, "words"))
+        return app.start()
+
+    def is_refused(running):
+        with pytest.raises(mp.RetryError) as raised:
+            running.await_ready(0.2)
+        return "mistyped" in str(raised.value)
+
+    psql(postgres, "CREATE TABLE words (word text)")
+    produce(site.brokers, site.input, "a")
+    with process("old", "old", postgres):
+        until("the row", lambda: psql(postgres, "SELECT word FROM words") == ["a"])
+        with process("unfit", version, f"{postgres} dbname=mistyped") as unfit:
+            until("the reason", lambda: is_refused(unfit))
+        with process("fit", version, postgres) as fit:
+            fit.await_ready()
 
 
 @pytest.mark.parametrize("tasks", ["store", 1])

@@ -1,5 +1,5 @@
 //! When a process is ready: it has reached the brokers and the store, all tasks know where their input begins,
-//! and its program fits their state.
+//! its program fits their state, and its sinks answer.
 
 use std::path::Path;
 use std::time::Duration;
@@ -117,9 +117,6 @@ impl RunningCluster {
         let name = TaskHistory::read(&*storage.log)?.newest_checkpoint().ok_or_else(not_uploaded)?;
         let stored = Checkpoints::new(&storage.checkpoints).find(&name)?.manifest;
         let manifest = Manifest::decode(&stored.meta)?;
-        if !is_other && manifest.fingerprint == tasks.fingerprint {
-            return Ok(());
-        }
         let describe = |routes: &Routes| {
             let (mut settings, doubts) =
                 (settings.clone(), tasks.resources.doubts.clone().unwrap_or_default().of_task());
@@ -136,13 +133,16 @@ impl RunningCluster {
         }
         routes.translate(&mut settings, &parts);
         let directory = path_of(&tasks.settings)?;
-        let earlier = fit::check_program(&stored, &parts, &settings, &directory)?;
-        check_steps(&tasks.storage, &tasks.settings.application, &routes, &parts, &directory)?;
+        if is_other || manifest.fingerprint != tasks.fingerprint {
+            fit::check_program(&stored, &parts, &settings, &directory)?;
+            check_steps(&tasks.storage, &tasks.settings.application, &routes, &parts, &directory)?;
+        }
+        // The same version can have another password.
         let of_shuffles = Vec::from_iter(parts.inboxes.iter().map(|inbox| format!("{}.out", inbox.shuffle)));
-        let is_added = |name: &str| parts.fingerprint.0.contains_key(name) && !earlier.0.contains_key(name);
-        parts.sinks.retain(|sink| is_added(&sink.name) && !of_shuffles.iter().any(|name| **name == *sink.name));
+        let is_users = |name: &str| parts.fingerprint.0.contains_key(name) && !of_shuffles.iter().any(|of| of == name);
+        parts.sinks.retain(|sink| is_users(&sink.name));
         // The program may take over the output of another application.
-        NewSinks::take(&storage.task, &mut parts).check(manifest.deployment, &|_| true, &directory.join(TRIAL))
+        NewSinks::take(&storage.task, &mut parts).check(&manifest, &|_| true, &directory.join(TRIAL))
     }
 
     fn try_store(&self) -> Result<()> {

@@ -5,6 +5,7 @@ use super::outputs::{Outputs, SinkInfo, not_kept_before};
 use crate::engine::base::manifest::Manifest;
 use crate::engine::base::settings::Settings;
 use crate::engine::stored::directory::Directory;
+use crate::engine::stored::fit;
 use crate::engine::stored::journal::Journal;
 use millpond_connector::error::Result;
 use millpond_connector::sink::{Cursor, SinkStart};
@@ -12,17 +13,11 @@ use millpond_connector::time::BatchTime;
 
 impl Outputs {
     pub(crate) fn starts(&self, application: &str, journal: &Journal, directory: &Directory) -> Vec<SinkStart> {
-        let manifest = &journal.manifest;
         let start = |sink: &SinkInfo| SinkStart {
-            name: sink.name.to_string(),
-            application: application.to_owned(),
-            deployment: manifest.deployment,
             run: journal.run,
-            epoch: 0,
-            remembered: manifest.sink(&sink.name).map(|kept| kept.remembered.clone()).unwrap_or_default(),
-            directory: directory.sink_path(&sink.name),
             shared: self.shared.clone(),
             buffer_bytes: self.buffer_bytes,
+            ..fit::sink_start(&sink.name, application, &journal.manifest, directory.path())
         };
         self.sinks.iter().map(start).collect()
     }

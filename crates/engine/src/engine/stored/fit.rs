@@ -15,7 +15,7 @@ use millpond_state::{OperatorRecord, StateBackend, StateStore, StoreOptions};
 use millpond_wal::durable::delete;
 
 use super::checkpoints::{Checkpoints, Stored, make_empty};
-use super::directory::{TRIAL, check_backend, partitions_of};
+use super::directory::{TRIAL, check_backend, partitions_of, sink_path};
 use super::journal::apply_program;
 use crate::engine::base::additions;
 use crate::engine::base::manifest::Manifest;
@@ -115,6 +115,21 @@ pub(crate) fn check_sources(manifest: &Manifest, parts: &GraphParts) -> Result<(
         checked.map_err(|error| error.context(format!("source `{name}`")))?;
     }
     Ok(())
+}
+
+/// Returns how a sink continues a checkpoint in `directory`, for no particular run.
+pub(crate) fn sink_start(name: &str, application: &str, manifest: &Manifest, directory: &Path) -> SinkStart {
+    SinkStart {
+        name: name.into(),
+        application: application.into(),
+        deployment: manifest.deployment,
+        run: [0; 16],
+        epoch: 0,
+        remembered: manifest.sink(name).map(|kept| kept.remembered.clone()).unwrap_or_default(),
+        directory: sink_path(directory, name),
+        shared: Arc::default(),
+        buffer_bytes: 1 << 20,
+    }
 }
 
 /// Reads the cursor of a sink before the start, which raises its doubts again.

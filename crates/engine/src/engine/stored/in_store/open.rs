@@ -24,7 +24,7 @@ use crate::engine::base::manifest::Manifest;
 use crate::engine::base::rules;
 use crate::engine::base::settings::Settings;
 use crate::engine::stored::checkpoints::{KEPT, Need, Stored};
-use crate::engine::stored::directory::{CACHE, TRANSFER, open_checkpoints, sink_path};
+use crate::engine::stored::directory::{CACHE, TRANSFER, open_checkpoints};
 use crate::engine::stored::fit;
 use crate::engine::stored::names::{batch_of, prefix};
 use crate::engine::stored::record::TaskRecord;
@@ -185,15 +185,10 @@ impl<'a> Opening<'a> {
         self.objects.runtime.random(run)?;
         for entry in &mut parts.sinks {
             let start = SinkStart {
-                name: entry.name.to_string(),
-                application: self.settings.application.clone(),
-                deployment: stored.deployment,
                 run: *run,
-                epoch: 0,
-                remembered: stored.sink(&entry.name).map(|kept| kept.remembered.clone()).unwrap_or_default(),
-                directory: sink_path(self.path, &entry.name),
                 shared: parts.shared_by_sinks.clone(),
                 buffer_bytes: self.settings.limits.output,
+                ..fit::sink_start(&entry.name, &self.settings.application, stored, self.path)
             };
             fit::read_cursor(entry, &start, &parts.doubts)?;
         }

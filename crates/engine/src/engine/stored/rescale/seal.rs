@@ -2,12 +2,13 @@
 //!
 //! The record is committed after a fence, like that of a new owner. A process that starts the task later finds it, and stops.
 
-use std::path::PathBuf;
+use std::path::Path;
 
 use super::OldTask;
 use crate::engine::base::input_rules::Traces;
 use crate::engine::base::manifest::Manifest;
 use crate::engine::stored::checkpoints::Checkpoints;
+use crate::engine::stored::fit;
 use crate::engine::stored::names::batch_of;
 use crate::engine::stored::record::{TaskHistory, TaskRecord};
 use crate::engine::stored::refusals::SINK;
@@ -29,17 +30,7 @@ pub(super) fn look(storage: &TaskStorage, successor: &str) -> Result<OldTask> {
 /// # Errors
 /// [`ErrorKind::Retry`] if another process seals it at the same time.
 pub(super) fn seal(storage: &TaskStorage, seen: &OldTask, successor: &str) -> Result<OldTask> {
-    let start = SinkStart {
-        name: SINK.into(),
-        application: storage.task.id(),
-        deployment: seen.manifest.deployment,
-        run: RUN,
-        epoch: 0,
-        remembered: seen.manifest.sink(SINK).map(|sink| sink.remembered.clone()).unwrap_or_default(),
-        directory: PathBuf::new(),
-        shared: Default::default(),
-        buffer_bytes: 1 << 20,
-    };
+    let start = SinkStart { run: RUN, ..fit::sink_start(SINK, &storage.task.id(), &seen.manifest, Path::new("")) };
     let mut sink = storage.log.sink();
     sink.read_cursor(&start)?;
     let cursor = sink.fence(&start)?.ok_or_else(|| has_not_run(storage))?;

@@ -10,10 +10,11 @@ use millpond_connector::guard::Place;
 use millpond_connector::sink::{Shared, SinkStart};
 
 use super::{OldTask, Predecessor};
+use crate::engine::base::manifest::Manifest;
 use crate::engine::stored::fit;
 use crate::stream::{GraphParts, SinkEntry};
 
-/// Sinks that a task has never written to, from a description that does not run.
+/// The sinks of a new program, from a description that does not run.
 pub(crate) struct NewSinks {
     task: Task,
     entries: Vec<SinkEntry>,
@@ -28,25 +29,11 @@ impl NewSinks {
     }
 
     /// Fails if a sink would refuse the start of its task, or has a cursor whose deployment is not `is_own`. Otherwise closes them.
-    pub(crate) fn check(
-        &mut self,
-        deployment: [u8; 16],
-        is_own: &dyn Fn([u8; 16]) -> bool,
-        scratch: &Path,
-    ) -> Result<()> {
+    pub(crate) fn check(&mut self, stored: &Manifest, is_own: &dyn Fn([u8; 16]) -> bool, scratch: &Path) -> Result<()> {
         for entry in &mut self.entries {
             let name = entry.name.clone();
-            let start = SinkStart {
-                name: name.to_string(),
-                application: self.task.id(),
-                deployment,
-                run: [0; 16],
-                epoch: 0,
-                remembered: Vec::new(),
-                directory: scratch.join("sinks").join(&*name),
-                shared: self.shared.clone(),
-                buffer_bytes: 1 << 20,
-            };
+            let start =
+                SinkStart { shared: self.shared.clone(), ..fit::sink_start(&name, &self.task.id(), stored, scratch) };
             let cursor = fit::read_cursor(entry, &start, &self.doubts)?;
             if cursor.is_some_and(|cursor| !is_own(cursor.deployment)) {
                 return Err(Error::configuration(format!(
@@ -64,12 +51,10 @@ impl Predecessor {
         let mut unchecked = self.sinks.lock().unwrap_or_else(PoisonError::into_inner);
         let Some(sinks) = &mut *unchecked else { return Ok(()) };
         let task = sinks.task.clone();
+        let deployment = self.deployment(&task, old.manifest.deployment);
+        let empty = Manifest { deployment, sinks: Vec::new(), ..old.manifest.clone() };
         // Another process may have started the task meanwhile.
-        sinks.check(
-            self.deployment(&task, old.manifest.deployment),
-            &|found| self.is_continued_by(&task, found),
-            scratch,
-        )?;
+        sinks.check(&empty, &|found| self.is_continued_by(&task, found), scratch)?;
         *unchecked = None;
         Ok(())
     }
