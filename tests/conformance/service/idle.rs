@@ -151,6 +151,33 @@ fn a_window_with_an_inverse_repeats_its_keys_in_each_slide_after_its_panes_have_
 }
 
 #[test]
+fn the_batches_of_a_silence_are_not_computed_afterwards() {
+    let pipelines: [Pipeline; 2] = [
+        |numbers| numbers.window("recent", minutes(60), minutes(60)),
+        |numbers| {
+            let keep = |_, _: &u64, value: Option<u64>, state: &mut State<'_, ()>| value.inspect(|_| state.update(()));
+            numbers.map(|key| (key, key)).map_with_state("seen", keep).timeout(minutes(60))
+        },
+    ];
+    for pipeline in pipelines {
+        let (app, times) = (App::new(), std::sync::Arc::<std::sync::Mutex<Vec<u64>>>::default());
+        let (running, pusher) = pushed(&app, |numbers| {
+            let (graph, times) = (numbers.graph(), times.clone());
+            let note = move |numbers, time: BatchTime| {
+                times.lock().unwrap().push(time.as_ms());
+                Ok(numbers)
+            };
+            pipeline(numbers.clone()).sink("results", millpond::sink::FileSink::json(app.path("results")));
+            graph.for_records_only(|| numbers.try_map_batch(note))
+        });
+        (1..=2).for_each(|count| assert_wakes(&app, &running, count, || pusher.push_blocking(7).unwrap()));
+        running.stop().unwrap();
+        let longest_ms = times.lock().unwrap().windows(2).map(|pair| pair[1] - pair[0]).max();
+        assert!(longest_ms > Some(2 * INTERVAL_MS), "{times:?}");
+    }
+}
+
+#[test]
 fn a_file_sink_rolls_before_the_heartbeat() {
     let app = App::new();
     let (running, pusher) = pushed(&app, |numbers| {

@@ -12,8 +12,9 @@ use millpond_connector::source::{PartitionPosition, Plan};
 /// No source can have this name.
 pub(crate) const NAME: &str = "/rules";
 
-/// No table can have these names.
+/// For how long the sources were watched for a plan, unless that is one interval. No table can have this name, or the next.
 pub(crate) const ELAPSED: &str = "/elapsed";
+/// In how much time the input of a plan has arrived, if that is more than one interval and counts for dead letters.
 pub(crate) const SPAN: &str = "/span";
 /// The rules by their numbers in plans and heartbeats, from 1 on.
 const ALL: [Rules; 3] = [Rules::First, Rules::Second, Rules::Third];
@@ -56,14 +57,9 @@ pub(crate) fn tables(plan: &BatchPlan) -> Vec<(String, u64)> {
         .collect()
 }
 
-/// Returns for how long the sources were watched for a plan, unless that is one interval.
-pub(crate) fn elapsed_ms(plan: &BatchPlan) -> Option<u64> {
-    tables(plan).into_iter().find_map(|(name, ms)| (name == ELAPSED).then_some(ms))
-}
-
-/// Returns in how many ms the input of a plan has arrived, if that is more than one interval and counts for dead letters.
-pub(crate) fn span_ms(plan: &BatchPlan) -> Option<u64> {
-    tables(plan).into_iter().find_map(|(name, ms)| (name == SPAN).then_some(ms))
+/// Returns the number that a plan has for [`ELAPSED`] or [`SPAN`].
+pub(crate) fn noted_ms(plan: &BatchPlan, note: &str) -> Option<u64> {
+    tables(plan).into_iter().find_map(|(name, ms)| (name == note).then_some(ms))
 }
 
 /// Returns how far the batches of a plan were ahead of the real time, in ms.

@@ -79,10 +79,9 @@ impl Driver {
         };
         let mut plan = self.inputs.plan(time, until, &limits)?;
         if limits.rules >= Rules::Third && self.inputs.notes_spans {
-            let (metrics, planned_ms) = (self.reporting.observer.metrics(), self.machine.planned.as_ms());
-            let now_ms = self.clock.now_ms();
+            let (planned_ms, now_ms) = (self.machine.planned.as_ms(), self.clock.now_ms());
             self.inputs.note_span(&mut plan, |source| {
-                let behind = self.samples.source(source.name(), source.status(), planned_ms, now_ms, metrics);
+                let behind = self.samples.behind(source.name(), &source.status(), planned_ms, now_ms);
                 behind.iter().filter(|of| of.age_ms > 0).map(|of| now_ms.saturating_sub(of.age_ms)).min()
             });
         }
@@ -129,8 +128,11 @@ impl Driver {
         let ((read, raised), not_kept) = rules.apply(|| doubts.watch(|| self.inputs.read(plan)));
         let (inputs, empty) = read?;
         let (incarnation, store) = (self.mailbox.incarnation, self.state.store()?);
-        let elapsed_ms = plan_rules::elapsed_ms(plan).unwrap_or(times.interval_ms);
+        let elapsed_ms = plan_rules::noted_ms(plan, plan_rules::ELAPSED).unwrap_or(times.interval_ms);
         let looks_ahead = self.rhythm.may_sleep && plan.records() == 0;
+        let is_range = times.first < times.last && rules >= Rules::Third;
+        // An outcome may be logged for any batch of the range.
+        let may_skip = self.rhythm.may_sleep && is_range && self.occasion(batch).answers.0.is_empty();
         Ok(Job {
             incarnation,
             records: plan.records(),
@@ -138,6 +140,7 @@ impl Driver {
             times,
             elapsed_ms,
             looks_ahead,
+            may_skip,
             is_fixed,
             rules,
             not_kept,

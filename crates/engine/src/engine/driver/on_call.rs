@@ -263,7 +263,8 @@ impl Driver {
         let ordered = self.on_call.searching(batch).map(|(given, at_most)| {
             (at_most.saturating_sub(self.skipped_for(given, self.machine.planned).len() as u32), Some(given.id.clone()))
         });
-        let span_ms = self.journal.plans.get(batch).and_then(plan_rules::span_ms).unwrap_or(0);
+        let span_ms =
+            self.journal.plans.get(batch).and_then(|plan| plan_rules::noted_ms(plan, plan_rules::SPAN)).unwrap_or(0);
         let intervals = u32::try_from(span_ms / self.settings.interval_ms()).unwrap_or(u32::MAX).max(1);
         let standing =
             self.contacts.outside.dead_letters.get().map(|at_most| (at_most.saturating_mul(intervals), None));

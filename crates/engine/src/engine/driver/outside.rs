@@ -41,8 +41,8 @@ pub(super) struct Contacts {
     pub(super) added: Arc<[String]>,
     /// The program has timers, timeouts or windows by batch time.
     pub(super) goes_by_arrival: bool,
-    /// The operator whose open calls hold back records that have arrived for those.
-    overtaking: Option<Doubts>,
+    /// Whether batch time waits, and the operator whose open calls hold back records that have arrived for those.
+    overtaking: Option<(bool, Doubts)>,
 }
 
 impl Contacts {
@@ -228,8 +228,9 @@ impl Driver {
         let is_overtaken = self.inputs.is_full && self.contacts.goes_by_arrival && self.inputs.have_timed_arrivals();
         let doubts = &self.reporting.observer.metrics().doubts;
         let places = full.into_iter().filter(|_| is_overtaken).map(|calls| doubts.at(calls.operator));
-        self.contacts.overtaking = places.max_by_key(|place| place.prevents(Doubt::OVERTAKEN_INPUT));
-        let waits = self.contacts.overtaking.as_ref().is_some_and(|place| place.prevents(Doubt::OVERTAKEN_INPUT));
+        let places = places.map(|place| (place.prevents(Doubt::OVERTAKEN_INPUT), place));
+        self.contacts.overtaking = places.max_by_key(|(waits, _)| *waits);
+        let waits = matches!(self.contacts.overtaking, Some((true, _)));
         // A batch that takes a whole interval is spent only when no further outcome is in sight.
         let has_work = |calls: OpenCalls| {
             calls.needs_batch || calls.answered > 0 && (self.may_plan_between() || calls.awaited() == 0)
@@ -239,8 +240,8 @@ impl Driver {
 
     /// Returns the time of a batch that must not follow the clock, because it would overtake received records.
     pub(super) fn waiting_time(&self, next: BatchTime) -> Option<BatchTime> {
-        let place = self.contacts.overtaking.as_ref()?;
-        if !place.prevents(Doubt::OVERTAKEN_INPUT) {
+        let (waits, place) = self.contacts.overtaking.as_ref()?;
+        if !waits {
             place.note(Doubt::OVERTAKEN_INPUT, 1, "a batch goes on without the records that wait for open calls");
             return None;
         }

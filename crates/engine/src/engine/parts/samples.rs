@@ -43,20 +43,19 @@ impl Samples {
     }
 
     /// Returns how far the partitions of a source are behind. `planned_ms` is the time of the newest plan.
-    pub(crate) fn source(
+    pub(crate) fn behind(
         &mut self,
         source: &Arc<str>,
-        status: SourceStatus,
+        status: &SourceStatus,
         planned_ms: u64,
         now_ms: u64,
-        metrics: &Metrics,
     ) -> Vec<Behind> {
-        let partitions = status.partitions.into_iter().map(|status| {
+        let partitions = status.partitions.iter().map(|status| {
             let lag = self.lags.entry((source.clone(), status.partition.clone()));
             let lag = lag.or_insert_with(|| Lag::new(status.next, planned_ms));
             Behind {
                 source: source.clone(),
-                partition: status.partition,
+                partition: status.partition.clone(),
                 records: status.end.saturating_sub(status.next),
                 age_ms: lag.age_ms(status.next, status.end, now_ms),
             }
@@ -66,6 +65,19 @@ impl Samples {
             let (records, age_ms) = (status.waiting_records, status.waiting_ms);
             partitions.push(Behind { source: source.clone(), partition: String::new(), records, age_ms });
         }
+        partitions
+    }
+
+    /// Like [`behind`](Self::behind), and sets the metrics of the source.
+    pub(crate) fn source(
+        &mut self,
+        source: &Arc<str>,
+        status: SourceStatus,
+        planned_ms: u64,
+        now_ms: u64,
+        metrics: &Metrics,
+    ) -> Vec<Behind> {
+        let partitions = self.behind(source, &status, planned_ms, now_ms);
         let lost = self.lost.insert(source.clone(), status.lost_records).unwrap_or(0);
         metrics.input(
             source,

@@ -59,6 +59,8 @@ pub(crate) struct Job {
     pub(crate) records: u64,
     /// The driver wants to know when the operators are due.
     pub(crate) looks_ahead: bool,
+    /// Of the missed batches, only those for which an operator is due have to be computed.
+    pub(crate) may_skip: bool,
     /// A reader may have seen its results.
     pub(crate) is_fixed: bool,
     pub(crate) rules: Rules,
@@ -209,6 +211,7 @@ impl BatchRunner {
             times,
             elapsed_ms,
             looks_ahead,
+            may_skip,
             is_fixed,
             rules,
             not_kept,
@@ -232,7 +235,12 @@ impl BatchRunner {
             let doubts = Doubts::here();
             doubts.keep(raised);
             self.executor.reports.begin(rules, doubts);
-            caught(|| self.compute(times, elapsed_ms, inputs, empty, &outputs, listener_clock))?;
+            // Listeners get one event for the whole range, with its last time.
+            let listener_clock = listener_clock.map(|listener_clock| (listener_clock, times.last));
+            caught(|| {
+                self.compute_missed(times, may_skip, &empty, &outputs)?;
+                self.compute_one(times.last, inputs, Some(elapsed_ms), &outputs, listener_clock)
+            })?;
             self.accumulators.iter().try_for_each(Accumulator::doubt_strays)?;
             // A replay cannot be refused, so the first new batch answers for its keys.
             if !is_fixed {
@@ -296,28 +304,18 @@ impl BatchRunner {
         })
     }
 
-    fn compute(
-        &self,
-        times: BatchTimes,
-        elapsed_ms: u64,
-        inputs: Vec<Input>,
-        empty: Vec<Input>,
-        outputs: &BatchOutputs,
-        listener_clock: Option<ListenerClock>,
-    ) -> Result<()> {
-        // Listeners get one event for the whole range, with its last time.
-        let listener_clock = listener_clock.map(|listener_clock| (listener_clock, times.last));
-        if self.is_several(times) {
-            let mut time = times.first;
-            while time < times.last {
-                self.compute_one(time, empty.clone(), None, outputs, None)?;
-                time = BatchTime::from_ms(time.as_ms() + times.interval_ms);
-            }
+    fn compute_missed(&self, times: BatchTimes, may_skip: bool, empty: &[Input], outputs: &BatchOutputs) -> Result<()> {
+        let mut time = times.first;
+        while self.is_several(times) && time < times.last {
+            self.compute_one(time, empty.to_vec(), None, outputs, None)?;
+            let due_ms = if may_skip && !self.is_divided { self.due_ms(time, true) } else { 0 };
+            let quiet_ms = due_ms.min(times.last.as_ms()).saturating_sub(time.as_ms());
+            time = BatchTime::from_ms(time.as_ms() + quiet_ms.max(1).next_multiple_of(times.interval_ms));
         }
-        self.compute_one(times.last, inputs, Some(elapsed_ms), outputs, listener_clock)
+        Ok(())
     }
 
-    /// Returns whether each batch of the range must be computed.
+    /// Returns whether other batches of the range than the last one can have results.
     fn is_several(&self, times: BatchTimes) -> bool {
         self.every_batch && times.first < times.last
     }
