@@ -3,6 +3,7 @@
 import dataclasses
 import enum
 import itertools
+import operator
 import re
 import threading
 from collections import defaultdict
@@ -153,6 +154,9 @@ def test_a_key_with_a_renamed_member_is_doubted(pond):
     [
         (1, "1"),
         (("a", 1), ("a", 1.0)),
+        ((1, None), ("1", None)),
+        ((1, None), ("1", "a")),
+        (frozenset([1]), frozenset(["1"])),
         ("0:00:01", timedelta(seconds=1)),
         (datetime(2026, 5, 6), datetime(2026, 5, 6, tzinfo=timezone.utc)),
     ],
@@ -182,6 +186,29 @@ def test_old_keys_that_are_due_hide_no_changed_type(pond, options):
     test.feed("in", [(1, 80)]).tick().stop_gracefully().tick().tick().tick()
     with refusal("changed_key_type", "kept"):
         test.feed("in", [("1", 80)]).tick()
+
+
+@pytest.mark.parametrize(("old", "new"), [((1, None), (1, "a")), ((1, "a"), (None, "a")), (frozenset([1]), frozenset())])
+def test_a_part_that_shows_no_type_is_no_change(pond, old, new):
+    test = pond(lambda app: collect(source(app).running_count("kept").map(lambda pair: pair[1])), edition=2)
+    assert test.feed("in", [old]).tick().stop_gracefully().feed("in", [new]).tick().state("kept").get(new) == 1
+
+
+@pytest.mark.parametrize("inverse", [None, operator.sub])
+def test_a_window_commits_no_pane_with_another_key_type(pond, inverse):
+    def counting(key):
+        def build(app):
+            ones = source(app).map(lambda word: (key(word), 1))
+            collect(ones.reduce_by_key_and_window("kept", operator.add, 60, 4, inverse=inverse))
+
+        return build
+
+    test = pond(counting(int), edition=2).feed("in", [1]).tick().tick().tick().tick().stop_gracefully()
+    test.build = counting(str)
+    with refusal("changed_key_type", "kept"):
+        test.feed("in", [1]).tick()
+    test.build = counting(int)
+    assert test.tick().tick().tick().tick().output("out")[-1] == (1, 2)
 
 
 def test_a_replay_hides_no_changed_type(pond):

@@ -12,7 +12,7 @@ use millpond_connector::doubt::{Doubt, Doubts};
 use millpond_connector::{Datum, codec};
 
 use crate::error::{Error, ErrorKind, Result};
-use crate::key_forms::form_of;
+use crate::key_forms::Form;
 use crate::rows::SHARD_BYTES;
 use crate::schema::{Describe, TRACER, split_declared};
 use crate::shared::OperatorShared;
@@ -42,9 +42,9 @@ pub(crate) struct KeyNotes {
     classes: Option<Mutex<BTreeSet<String>>>,
     /// The types of the stored keys that the start has read.
     pub(crate) stored_forms: BTreeSet<String>,
-    /// The types of the stored keys, if those that were read agree, until this program has made such a key. Those of another
-    /// key of the running batch follow.
-    awaited_form: Mutex<Option<(String, Option<String>)>>,
+    /// The types of the stored keys, if those that were read agree, until this program has made such a key. Those of a
+    /// key of the running batch that contradicts them follow.
+    awaited_form: Mutex<Option<(Form, Option<Form>)>>,
 }
 
 /// A class is a record with a colon in its name, after its module.
@@ -122,17 +122,17 @@ impl OperatorShared {
             );
             check(&classes).map_err(|error| Error::new(ErrorKind::Mismatch, error.to_string()))?;
         }
-        let (mut forms, mut members) = (BTreeSet::new(), BTreeSet::new());
+        let (mut forms, mut members) = (Vec::new(), BTreeSet::new());
         if stored.is_some() {
             self.each_key(SAMPLED_KEYS, |key| {
-                forms.extend(form_of(key, &mut members));
+                forms.push(Form::with_members(key, &mut members));
                 Ok(())
             })?;
         }
         check(&members).map_err(|error| Error::new(ErrorKind::Mismatch, error.to_string()))?;
-        self.notes.awaited_form =
-            Mutex::new(forms.first().filter(|_| forms.len() == 1).map(|form| (form.clone(), None)));
-        self.notes.stored_forms = forms;
+        self.notes.stored_forms = forms.iter().filter_map(Form::whole_text).collect();
+        let common = forms.into_iter().try_fold(Form::default(), Form::merged);
+        self.notes.awaited_form = Mutex::new(common.map(|form| (form, None)));
         self.notes.classes = Some(Mutex::new(classes));
         Ok(())
     }
@@ -154,8 +154,19 @@ impl OperatorShared {
         let (Some(known), mut new) = (&self.notes.classes, BTreeSet::new()) else { return };
         keys.clone().for_each(|key| add_classes(key, &mut new));
         lock(known).extend(new);
-        let mut forms = keys.filter_map(|key| form_of(key, &mut BTreeSet::new()));
-        lock(&self.notes.awaited_form).take_if(|(old, new)| forms.any(|form| new.insert(form) == old));
+        self.watch_forms(keys.map(Form::of_key));
+    }
+
+    pub(crate) fn watch_forms(&self, mut forms: impl Iterator<Item = Form>) {
+        lock(&self.notes.awaited_form).take_if(|(old, other)| {
+            forms.any(|form| {
+                let is_found = form.covers(old);
+                if form.contradicts(old) {
+                    *other = Some(form);
+                }
+                is_found
+            })
+        });
     }
 
     /// Raises a doubt if all keys of the first batch with any have had other types than the stored ones.
@@ -163,7 +174,7 @@ impl OperatorShared {
         let Some((old, Some(new))) = lock(&self.notes.awaited_form).take_if(|(_, new)| new.is_some()) else {
             return Ok(());
         };
-        let detail = format!("its stored keys have the types `{old}`, but the new ones have `{new}`");
+        let detail = format!("its stored keys have the types `{}`, but the new ones have `{}`", old.text(), new.text());
         Doubts::here().at(self.name.split('/').next().unwrap_or_default()).raise(Doubt::CHANGED_KEY_TYPE, 1, detail)
     }
 

@@ -1,19 +1,103 @@
 //! The types within keys that are datums. A program declares none, so only its keys show that they have changed.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use millpond_connector::datum::Token;
 use millpond_connector::{Datum, codec};
 
-/// Returns the types in a key, and adds the members of enums to `members`. A key with a null does not show its types.
-pub(crate) fn form_of(mut key: &[u8], members: &mut BTreeSet<String>) -> Option<String> {
-    types_in(&codec::take::<Datum>(&mut key)?, members)
-}
-
-/// Returns the types in a key. Keys with different ones are never equal.
+/// Returns the types in a key, unless a part hides its type. Keys with different ones are never equal.
 #[doc(hidden)]
 pub fn form_of_datum(key: &Datum) -> Option<String> {
-    types_in(key, &mut BTreeSet::new())
+    Form::of(key, &mut BTreeSet::new()).whole_text()
+}
+
+/// The types in a key.
+#[derive(Clone, Default)]
+pub(crate) struct Form {
+    /// By the positions that lead to a part: its type, and how many parts it has.
+    types: BTreeMap<Vec<usize>, (String, usize)>,
+    /// It has a null or an empty collection.
+    has_gaps: bool,
+}
+
+impl Form {
+    pub(crate) fn of_key(key: &[u8]) -> Form {
+        Form::with_members(key, &mut BTreeSet::new())
+    }
+
+    /// Also adds the members of enums to `members`.
+    pub(crate) fn with_members(mut key: &[u8], members: &mut BTreeSet<String>) -> Form {
+        Form::of(&codec::take::<Datum>(&mut key).unwrap_or_default(), members)
+    }
+
+    fn of(key: &Datum, members: &mut BTreeSet<String>) -> Form {
+        let (mut form, mut left) = (Form::default(), vec![(Vec::new(), key.clone())]);
+        while let Some((place, part)) = left.pop() {
+            let mut reader = part.reader();
+            let token = reader.token().unwrap_or(Token::Null);
+            let mut parts = (0..token.parts()).map_while(|_| reader.datum().ok());
+            let mut name = match token {
+                Token::Null => {
+                    form.has_gaps = true;
+                    continue;
+                }
+                Token::Bool(_) => "bool",
+                Token::Int(_) => "int",
+                Token::Float(_) => "float",
+                Token::Text(_) => "str",
+                Token::Bytes(_) => "bytes",
+                Token::Tuple(_) => "tuple of",
+                Token::Record(names) => names.split('\0').next().unwrap_or_default(),
+                _ => "collection of",
+            }
+            .to_owned();
+            let (opened, count) = match token {
+                Token::Record("frozenset") => (1, 0),
+                Token::Record(names) if !names.contains(':') || !names.contains('\0') => {
+                    if let Some(text) = parts.next().as_ref().and_then(Datum::as_str) {
+                        members.extend(name.contains(':').then(|| format!("{name}\0\0{text}")));
+                        name.extend((name == "datetime").then(|| format!(" {}", zone_of(text))));
+                    }
+                    (0, 0)
+                }
+                // A set is sorted, so equal ones begin alike.
+                Token::List(_) | Token::Set(_) | Token::Map(_) => {
+                    form.has_gaps |= token.parts() == 0;
+                    (1, 0)
+                }
+                _ => (token.parts(), token.parts()),
+            };
+            left.extend(parts.take(opened).enumerate().map(|(at, part)| ([&place[..], &[at]].concat(), part)));
+            form.types.insert(place, (name, count));
+        }
+        form
+    }
+
+    pub(crate) fn text(&self) -> String {
+        Vec::from_iter(self.types.values().map(|(name, _)| &**name)).join(" ")
+    }
+
+    pub(crate) fn whole_text(&self) -> Option<String> {
+        (!self.has_gaps).then(|| self.text())
+    }
+
+    /// Returns whether a part has another type in the other key.
+    pub(crate) fn contradicts(&self, other: &Form) -> bool {
+        self.types.iter().any(|(place, of)| other.types.get(place).is_some_and(|theirs| theirs != of))
+    }
+
+    /// Returns whether it shows all types of the other key.
+    pub(crate) fn covers(&self, other: &Form) -> bool {
+        other.types.iter().all(|(place, of)| self.types.get(place) == Some(of))
+    }
+
+    /// Returns the types of both, if they agree.
+    pub(crate) fn merged(mut self, other: Form) -> Option<Form> {
+        (!self.contradicts(&other)).then(|| {
+            self.types.extend(other.types);
+            self
+        })
+    }
 }
 
 fn zone_of(datetime: &str) -> &'static str {
@@ -22,30 +106,4 @@ fn zone_of(datetime: &str) -> &'static str {
         Some((_, time)) if time.contains(['+', '-']) => "with an offset",
         _ => "without a zone",
     }
-}
-
-fn types_in(datum: &Datum, members: &mut BTreeSet<String>) -> Option<String> {
-    let (mut reader, mut left, mut types) = (datum.reader(), 1_usize, Vec::new());
-    while left > 0 {
-        let token = reader.token().ok()?;
-        let (name, is_opened) = match token {
-            Token::Null => (None, false),
-            Token::Bool(_) => (Some("bool"), false),
-            Token::Int(_) => (Some("int"), false),
-            Token::Float(_) => (Some("float"), false),
-            Token::Text(_) => (Some("str"), false),
-            Token::Bytes(_) => (Some("bytes"), false),
-            Token::Tuple(_) => (Some("tuple of"), true),
-            Token::Record(names) => (names.split('\0').next(), names.contains(':') && names.contains('\0')),
-            _ => (Some("collection"), false),
-        };
-        types.push(name);
-        left = (left - 1).saturating_add(if is_opened { token.parts() } else { 0 });
-        for _ in 0..if is_opened { 0 } else { token.parts() } {
-            let (class, part) = (name.filter(|name| name.contains(':')), reader.datum().ok()?);
-            members.extend(class.zip(part.as_str()).map(|(class, member)| format!("{class}\0\0{member}")));
-            types.extend(part.as_str().filter(|_| name == Some("datetime")).map(|text| Some(zone_of(text))));
-        }
-    }
-    Some(types.into_iter().collect::<Option<Vec<_>>>()?.join(" "))
 }

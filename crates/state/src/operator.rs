@@ -67,6 +67,12 @@ impl<V: StateValue> Operator<V> {
         &self.core.shared.notes.stored_forms
     }
 
+    /// Compares the types of encoded keys with the stored ones, before they get rows.
+    #[doc(hidden)]
+    pub fn show_keys(&self, keys: &mut dyn Iterator<Item = crate::KeyBytes>) {
+        self.core.shared.watch_forms(keys.map(|key| crate::key_forms::Form::of_key(key.as_bytes())));
+    }
+
     /// Returns the number of partitions, which is the same for all operators of a store.
     pub fn partitions(&self) -> usize {
         self.core.partitions.len()

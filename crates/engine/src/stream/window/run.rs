@@ -72,6 +72,9 @@ pub(super) trait Slide<T: Value>: Send + Sync + 'static {
         false
     }
 
+    /// Lets the rows of keys judge those that enter a pane, before that is committed.
+    fn show_keys(&self, _: &mut dyn Iterator<Item = KeyBytes>) {}
+
     /// Like [`slide`](Self::slide), before the next change.
     fn repeat(&self, _partition: usize, _: &Task, _: &mut Out<'_, Self::Output>) -> Result<()> {
         Ok(())
@@ -192,7 +195,8 @@ impl<T: Value, W: Slide<T>> Window<T, W> {
             subtractions: self.subtractions.clone(),
             window_ms: self.window_ms,
             slide_ms: self.slide_ms,
-            work: slides.then(|| self.work.clone()),
+            work: self.work.clone(),
+            slides,
             computed: ComputeOnce::flags(run.env.partitions),
         };
         Ok(Rdd::new(run.env.clone(), rdd))
@@ -236,8 +240,8 @@ struct WindowRdd<T: Value, W> {
     subtractions: Option<DueCalls>,
     window_ms: u64,
     slide_ms: u64,
-    /// Computes the output at a slide; `None` between slides.
-    work: Option<Arc<W>>,
+    work: Arc<W>,
+    slides: bool,
     computed: Vec<Arc<AtomicBool>>,
 }
 
@@ -258,7 +262,7 @@ impl<T: Value, W: Slide<T>> WindowRdd<T, W> {
         if !env.executor.is_catching_up() || !self.parent.op.is_idle(partition) {
             return false;
         }
-        if self.work.is_none() && !(self.is_tumbling() && env.has_common_zero) {
+        if !(self.slides || self.is_tumbling() && env.has_common_zero) {
             return true;
         }
         let known_ms = *self.panes.partition(partition).remembered();
@@ -297,7 +301,7 @@ impl<T: Value, W: Slide<T>> Compute<W::Output> for WindowRdd<T, W> {
         };
         if self.is_unchanged(partition) {
             task.enter(&self.label);
-            return self.work.iter().try_for_each(|work| work.repeat(partition, task, out));
+            return if self.slides { self.work.repeat(partition, task, out) } else { Ok(()) };
         }
         let once = ComputeOnce::begin(&self.computed[partition], &self.label)?;
         let (end_ms, mut panes) = (task.batch.as_ms(), self.open(partition)?);
@@ -307,6 +311,7 @@ impl<T: Value, W: Slide<T>> Compute<W::Output> for WindowRdd<T, W> {
         let mut entering: Vec<Chunks<T>> = filled(W::GROUPS as usize + 1, || Chunks::new(end_ms));
         self.parent.op.compute(partition, task, &mut |chunk| {
             task.enter_with(&self.label, chunk.len());
+            self.work.show_keys(&mut chunk.iter().filter_map(|record| self.work.key_of(&self.key_codec, record).ok()));
             for record in chunk {
                 let group = W::group_of(&self.key_codec, &record)?;
                 panes.select(group);
@@ -319,12 +324,12 @@ impl<T: Value, W: Slide<T>> Compute<W::Output> for WindowRdd<T, W> {
         for (group, entering) in (0..).zip(entering) {
             panes.select(group);
             panes.enter(entering)?;
-            if due.screens() && self.work.is_some() {
+            if due.screens() && self.slides {
                 panes.screen_entering(&mut due)?;
             }
         }
         panes.select(UNGROUPED);
-        if let Some(subtractions) = self.subtractions.as_ref().filter(|_| self.work.is_some()) {
+        if let Some(subtractions) = self.subtractions.as_ref().filter(|_| self.slides) {
             let what = "the inverse function, which was not needed for the window that ends";
             if !subtractions.begin(&self.parent.env, partition)?.admits(what, &[], end_ms, &|| None) {
                 panes.list().turned = 1;
@@ -332,25 +337,20 @@ impl<T: Value, W: Slide<T>> Compute<W::Output> for WindowRdd<T, W> {
         }
         let mut start_ms = end_ms.saturating_sub(self.window_ms);
         if self.is_tumbling() {
-            let previous_ms = panes.previous_end(&self.parent.env, self.slide_ms, self.work.is_some())?;
+            let previous_ms = panes.previous_end(&self.parent.env, self.slide_ms, self.slides)?;
             // Where the slides have moved, one window is longer or shorter than the others.
             let has_moved = previous_ms > 0 && !end_ms.saturating_sub(previous_ms).is_multiple_of(self.slide_ms);
             let is_longer = has_moved && self.window_ms == self.slide_ms && Rules::of_batch() >= Rules::Third;
             start_ms = if is_longer { previous_ms } else { start_ms.max(previous_ms) };
         }
-        let beside = match &self.work {
-            Some(work) => {
-                let times = Times { start_ms, end_ms, length_ms: self.window_ms };
-                work.slide(&mut panes, times, task, out)?
-            }
-            None => None,
-        };
+        let times = Times { start_ms, end_ms, length_ms: self.window_ms };
+        let beside = if self.slides { self.work.slide(&mut panes, times, task, out)? } else { None };
         task.stage(StagedPanes { panes: panes.finish()?, beside, once });
         Ok(())
     }
 
     fn is_idle(&self, partition: usize) -> bool {
-        self.is_unchanged(partition) && self.work.as_ref().is_none_or(|work| !work.has_keys(partition))
+        self.is_unchanged(partition) && !(self.slides && self.work.has_keys(partition))
     }
 
     fn repeatable(&self) -> bool {

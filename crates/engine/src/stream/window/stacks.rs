@@ -111,6 +111,10 @@ where
         !self.keys.operator().is_ok_and(|keys| keys.partition(partition).is_known_empty())
     }
 
+    fn show_keys(&self, keys: &mut dyn Iterator<Item = KeyBytes>) {
+        self.keys.operator().into_iter().for_each(|rows| rows.show_keys(keys));
+    }
+
     fn repeat(&self, partition: usize, task: &Task, out: &mut Out<'_, (K, V)>) -> Result<()> {
         let mut state = self.keys.operator()?.partition(partition);
         put_out(&mut state, task, &self.name, out, |_: &K, stacks, _| self.value(stacks))?;
