@@ -47,8 +47,16 @@ pub(crate) fn apply<'g>(
         "functions" => {
             let functions = node.function("function")?;
             // Python returns a list of results for each record.
-            let results = whole(input)?.try_map_pieces(move |chunk| functions.in_pieces(chunk, None));
-            Stream::Events(results.flat_map(|results| graph::parts(&results)))
+            let call = |events: Events<'g>| {
+                let results = events.try_map_pieces(move |chunk| functions.in_pieces(chunk, None));
+                results.flat_map(|results| graph::parts(&results))
+            };
+            match input {
+                Stream::KeyedEvents(pairs) if node.flag("keeps_keys")? => {
+                    Stream::KeyedEvents(pairs.keeping_keys(|pairs| in_pairs(call(pairs.map(pair)))))
+                }
+                other => Stream::Events(call(whole(other)?)),
+            }
         }
         "with_time" => {
             Stream::Events(whole(input)?.map_with_time(|time_ms, record| Datum::pair(&count(time_ms), &record)))
@@ -251,6 +259,10 @@ pub(crate) fn whole(stream: Stream<'_>) -> Result<Events<'_>> {
 fn by_key(stream: Stream<'_>) -> Result<KeyedEvents<'_>> {
     match stream {
         Stream::KeyedEvents(pairs) => Ok(pairs),
-        other => Ok(whole(other)?.map(|record| or_fail(keys::split(&record)))),
+        other => whole(other).map(in_pairs),
     }
+}
+
+fn in_pairs(events: Events<'_>) -> KeyedEvents<'_> {
+    events.map(|record| or_fail(keys::split(&record)))
 }

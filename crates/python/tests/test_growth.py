@@ -305,3 +305,23 @@ def test_a_collection_follows_keys_that_were_placed_by_their_type(site, is_shuff
         with app.start() as running:
             expected = [[key, count + 1] for key in KEYS for count in range(stage)]
             assert sorted(site.results(running, len(expected))) == expected
+
+
+def test_events_may_be_filtered_and_changed_between_their_shuffle_and_their_state(site):
+    def count(key, _, state):
+        state.update((state.get() or 0) + 1)
+        return key, state.get()
+
+    for stage, (_, app) in enumerate(site.growing(1, 2), 1):
+        app.allow("late_records", "counts")
+        lines = app.source("in", site.source()).event_time(
+            "times", lambda line: int(line[1:]), out_of_orderness=0, idle_after=None
+        )
+        pairs = lines.key_by(lambda line: line[0]).shuffle("by-key").filter(lambda pair: pair[0] != "x").map_values(len)
+        site.write(pairs.map_with_state("counts", count).into_stream())
+        produce(site.brokers, site.input, [f"{key}{1_700_000_000_000 + 1000 * stage}" for key in KEYS])
+        for partition in range(6):
+            produce(site.brokers, site.input, [f"x{1_700_000_000_500 + 1000 * stage}"], partition=partition)
+        with app.start() as running:
+            expected = [[key, count + 1] for key in KEYS for count in range(stage)]
+            assert sorted(site.results(running, len(expected))) == expected

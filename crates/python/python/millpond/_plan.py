@@ -137,6 +137,7 @@ class Plan:
                     steps.insert(0, first.step)
                     arguments["kinds"].insert(0, first.kind())
                 arguments["function"] = _chain(node, [step for step in steps if step is not None])
+                arguments["keeps_keys"] = all(step and step.kind in ("filter", "map_values") for step in steps)
                 arguments["follows_source"] = node.origin().operator == "source"
             inputs = {"input": first.input, "other": node.other} | {f"input_{at}": read for at, read in enumerate(node.more)}
             arguments |= {name: numbers[read] for name, read in inputs.items() if read is not None}

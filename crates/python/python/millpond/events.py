@@ -245,7 +245,7 @@ class EventStream(Calling, Generic[T]):
         return self, DStream(self._plan, late)
 
     def shuffle(self: EventStream[tuple[K, V]], name: str) -> EventStream[tuple[K, V]]:
-        """Like `DStream.shuffle`, but the operator with state must follow directly. Times and watermarks travel along."""
+        """Like `DStream.shuffle`, but `filter` may follow too. Times and watermarks travel along."""
         return self._then("shuffle", name=name)
 
     def gather(self, name: str) -> EventStream[T]:

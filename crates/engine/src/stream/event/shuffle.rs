@@ -176,6 +176,13 @@ impl<'g, T: Send + 'static> EventStream<'g, T> {
         self.map(f).apply(|records| records.in_scope(scope))
     }
 
+    /// Adds steps that change no key. For the Python package.
+    #[doc(hidden)]
+    pub fn keeping_keys(self, add: impl FnOnce(Self) -> Self) -> Self {
+        let scope = self.records.scope.clone();
+        add(self).apply(|records| records.in_scope(scope))
+    }
+
     /// Like [`key_by`](EventStream::key_by), for an operator that finds its keys itself. After a shuffle, they must be those of the
     /// shuffle, which only the records can show.
     pub(super) fn key_for<K: Key>(
