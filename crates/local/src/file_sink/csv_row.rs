@@ -1,11 +1,14 @@
 //! Writes a row of CSV whose texts stay texts in a spreadsheet.
 
 use millpond_connector::doubt::{Doubt, Doubts};
+use millpond_connector::rules::Rules;
 
 use super::CsvOptions;
 
 /// Appends a row with its line end.
 pub(super) fn write_row(cells: &[&[u8]], options: &CsvOptions, out: &mut Vec<u8>) {
+    let is_blank = cells.iter().all(|cell| cell.iter().all(|byte| b" \t".contains(byte)));
+    let would_be_skipped = is_blank && (matches!(cells, [[]]) || Rules::of_batch() >= Rules::Third);
     for (column, cell) in cells.iter().enumerate() {
         out.extend((column > 0).then_some(options.separator));
         let guards_inner = || {
@@ -16,8 +19,7 @@ pub(super) fn write_row(cells: &[&[u8]], options: &CsvOptions, out: &mut Vec<u8>
             }
             is_prevented
         };
-        // A row of one empty cell would be an empty line.
-        write_cell(cell, matches!(cells, [[]]), options, guards_inner, out);
+        write_cell(cell, column == 0 && would_be_skipped, options, guards_inner, out);
     }
     out.push(b'\n');
 }
