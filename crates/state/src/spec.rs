@@ -5,6 +5,7 @@ use std::marker::PhantomData;
 use std::sync::Arc;
 
 use millpond_connector::codec::{Codec, Conversion, KeyCodec};
+use millpond_connector::remedy::Term;
 use millpond_connector::rules::Rules;
 use serde::de::DeserializeOwned;
 
@@ -284,8 +285,10 @@ impl AnySpec {
         }
         match self.migrations.get(&(stored.kind.clone(), old.version)) {
             None => refuse(format!(
-                "{both} (schema {}), and there is no migration from schema {}: add `.migrate_from({}, migrate)`.",
-                schema.version, old.version, old.version
+                "{both} (schema {}), and there is no migration from schema {}: add `.{}, migrate)`.",
+                schema.version,
+                old.version,
+                Term(&format!("migrate_from({}", old.version), &format!("schema({}", old.version + 1))
             )),
             Some((takes, migrate)) => {
                 let shape = takes(TRACER);

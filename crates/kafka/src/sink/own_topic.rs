@@ -117,7 +117,8 @@ impl OwnTopic {
                 1 => format!("{name} {topic} has {count} partitions: it must have one"),
                 _ => format!(
                     "{name} {topic} has {count} partitions, and the application {partitions} tasks: they must be equal. The number of \
-                     tasks is fixed at the first start. To change it, start a new application with .rescale_from(..)"
+                     tasks is fixed at the first start, even if that is refused. To change it, choose a new id, and continue \
+                     an application that has run with .rescale_from(..)"
                 ),
             };
             return Err(Error::new(ErrorKind::Configuration, what));
