@@ -266,3 +266,16 @@ def test_the_wheel_has_the_licences_of_the_feature():
     with zipfile.ZipFile(os.environ["MILLPOND_WHEEL"]) as wheel:
         [text] = [wheel.read(name).decode() for name in wheel.namelist() if name.endswith("CRATES.txt")]
     assert all(f"\n{crate} " in text for crate in ["datafusion", "sqlparser", "alloc-stdlib"])
+
+
+Fruit = enum.Enum("Fruit", {"APPLE": "apple"})
+Size = enum.IntEnum("Size", {"LARGE": 10})
+
+
+def test_a_member_of_an_enum_finds_itself_in_state(tmp_path):
+    app, channel = mp.StreamingContext("shop", directory=tmp_path, batch_interval=0.1), mp.Channel()
+    app.source("in", channel).to_table("sizes").served()
+    with app.start():
+        channel.push_blocking((Fruit.APPLE, Size.LARGE))
+    query = "select count(*) from sizes where key = $1 and value = $2"
+    assert mp.StateTables(tmp_path).query(query, Fruit.APPLE, Size.LARGE, row_type=int) == [1]

@@ -168,6 +168,8 @@ def _stays_unique(row_type: RowType) -> bool:
 
 
 def parameter(number: int, value: object) -> dict[str, Any]:
+    # State has the names of members.
+    value = value.name if isinstance(value, enum.Enum) and not isinstance(value, enum.Flag) else value
     is_local = isinstance(value, datetime) and value.tzinfo is None
     field = Columns({"": "local_timestamp"} if is_local else {})._field("", type(value), ())
     if field[1] in ("json", "struct"):

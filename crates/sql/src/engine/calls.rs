@@ -1,5 +1,6 @@
 //! The functions that rewrites put into expressions.
 
+use std::cmp::Ordering;
 use std::sync::Arc;
 
 use datafusion::arrow::array::{ArrayRef, AsArray, Int64Array, StringArray};
@@ -14,7 +15,7 @@ use datafusion::logical_expr::{
     TypeSignature, Volatility,
 };
 
-use super::{decimal, times, types};
+use super::{decimal, extremes, times, types};
 
 pub(super) static ANY: Signature =
     Signature { type_signature: TypeSignature::VariadicAny, volatility: Volatility::Immutable, parameter_names: None };
@@ -51,6 +52,10 @@ pub(super) enum Call {
     Signed(Operator),
     /// An interval times an integer.
     Repeated,
+    /// Bytes that compare as a struct or a list should.
+    Sortable,
+    /// `greatest` or `least` of those.
+    Best(Ordering),
 }
 
 impl Call {
@@ -77,6 +82,8 @@ impl Call {
             | Call::Named(_) => converted(0),
             Call::OneZero => Ok(numeric::add(&arguments[0], &ScalarValue::new_zero(result.data_type())?.to_scalar()?)?),
             Call::Repeated => times::repeated(&arguments[0], &arguments[1]),
+            Call::Sortable => Ok(Arc::new(extremes::sortable(&arguments[0])?)),
+            Call::Best(better) => extremes::best(arguments, *better),
             Call::Digits => Ok(decimal::digits(&converted(0)?)),
             Call::Power => decimal::power(&converted(0)?, &arguments[1]),
             Call::Masked => types::masked(&arguments[0]),
@@ -124,6 +131,9 @@ impl ScalarUDFImpl for Call {
             Call::Convert(_) => "convert",
             Call::OneZero => "one_zero",
             Call::Repeated => "interval_mul",
+            Call::Sortable => "sortable",
+            Call::Best(Ordering::Less) => "least_nested",
+            Call::Best(_) => "greatest_nested",
             Call::Digits => "digits",
             Call::Power => "decimal_pow",
             Call::Masked => "masked",
@@ -171,6 +181,7 @@ impl ScalarUDFImpl for Call {
             (Call::Nullable, of) => return Ok(Arc::new(plain(of.clone()))),
             (Call::TryUuid, _) => return Ok(Arc::new(types::uuid(""))),
             (Call::AsText, of) if of.is_temporal() || matches!(of, DataType::Decimal256(..)) => plain(DataType::Utf8),
+            (Call::Sortable, _) => plain(DataType::Binary),
             (Call::Digits, _) => plain(DataType::Utf8),
             (Call::AsNumber, DataType::Null) => plain(DataType::Int64),
             (
@@ -178,6 +189,7 @@ impl ScalarUDFImpl for Call {
                 | Call::AsNumber
                 | Call::Masked
                 | Call::Repeated
+                | Call::Best(_)
                 | Call::OneZero
                 | Call::Apart
                 | Call::Named(_),

@@ -110,9 +110,8 @@ impl Chooser {
         };
         let new = scope::replace(new, |whole| {
             let whole = whole.transform_down_up(|part| Ok(numbers::bucket(part, &scope)), choose)?.data;
-            whole
-                .transform_up(|part| keys::of_expression(exact_cast(part, &scope).data, &scope).map(Transformed::yes))
-                .data()
+            let exact = |part| keys::of_expression(exact_cast(part, &scope).data, &scope);
+            whole.transform_up(|part| Ok(Transformed::yes(extremes::compared(exact(part)?, &scope)))).data()
         });
         match new? {
             LogicalPlan::Join(mut join) => {
@@ -167,6 +166,11 @@ impl Chooser {
         let unify =
             |values: Vec<&mut Expr>, why| self.unify(values.into_iter().map(|value| (value, scope)).collect(), why);
         let is_time = |value: &Expr| matches!(scope.type_of(value), Timestamp(..));
+        let is_local_day = |time: &Expr, day: &Expr| {
+            self.dialect == Dialect::Integers
+                && times::is_on_clocks(time, scope)
+                && scope.type_of(day) == DataType::Date32
+        };
         let take = |value: &mut Expr| std::mem::take(value);
         match &mut expression {
             Expr::BinaryExpr(BinaryExpr { left, op, right }) => match op {
@@ -175,7 +179,11 @@ impl Chooser {
                     let name = right.schema_name().to_string();
                     **right = Call::Named(name).on([take(right)]);
                 }
-                Operator::Minus if is_time(left) && is_time(right) => unify(vec![left, right], Use::Compared),
+                Operator::Minus
+                    if is_time(left) && is_time(right) || is_local_day(left, right) || is_local_day(right, left) =>
+                {
+                    unify(vec![left, right], Use::Compared)
+                }
                 Operator::Plus | Operator::Minus if is_time(left) || is_time(right) => {
                     let local = times::by_clocks(left, *op, right, scope).filter(|_| self.dialect == Dialect::Integers);
                     return Ok(local.unwrap_or(expression));
@@ -271,12 +279,9 @@ impl Chooser {
             }
         }
         let found = Vec::from_iter(values.iter().map(|(value, scope)| scope.type_of(value)).filter(|of| !of.is_null()));
-        let are_local =
-            self.dialect == Dialect::Integers && values.iter().all(|(value, scope)| times::is_on_clocks(value, scope));
-        if why == Use::Compared
-            && (are_local || found.iter().any(|of| matches!(of, DataType::Interval(_))))
-            && found.iter().all(DataType::is_temporal)
-        {
+        let are_local = self.dialect == Dialect::Integers && times::are_local(&values);
+        let has_interval = found.iter().any(|of| matches!(of, DataType::Interval(_)));
+        if why == Use::Compared && (are_local || has_interval && found.iter().all(DataType::is_temporal)) {
             return times::unify(&mut values, are_local);
         }
         if found.iter().all(|of| *of == found[0]) {

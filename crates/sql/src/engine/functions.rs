@@ -68,7 +68,10 @@ pub(super) fn function(call: &ScalarFunction, scope: &Scope<'_>, counts_nanoseco
         ("get_field", [whole, path @ ..]) => Some(path.iter().try_fold(whole.clone(), |whole, name| {
             field_arguments(whole, name, scope).map(|pair| call.func.call(pair))
         })?),
-        ("date_bin", [size, time, origin @ ..]) if times::bins_local_days(size, time, origin, scope) => {
+        (name @ ("date_trunc" | "date_bin"), [size, time, origin @ ..])
+            if name == "date_trunc" && times::is_on_clocks(time, scope)
+                || times::bins_local_days(size, time, origin, scope) =>
+        {
             let mut local = call.clone();
             local.args[1] = convert(time.clone(), types::LOCAL);
             function(&local, scope, counts_nanoseconds)?.map(|day| times::on_clocks(day, scope.type_of(time)))

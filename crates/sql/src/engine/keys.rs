@@ -11,6 +11,7 @@ use datafusion::logical_expr::expr::{InSubquery, SetComparison};
 use datafusion::logical_expr::{Distinct, Expr, LogicalPlan, SortExpr};
 
 use super::calls::Call;
+use super::extremes::is_nested;
 use super::scope::{self, Scope};
 
 fn key(value: &mut Expr, scope: &Scope<'_>) {
@@ -22,7 +23,13 @@ fn key(value: &mut Expr, scope: &Scope<'_>) {
 fn order(sorts: &mut Vec<SortExpr>, scope: &Scope<'_>) {
     let mut seen = HashSet::new();
     sorts.retain(|sort| seen.insert(sort.expr.clone()));
-    sorts.iter_mut().for_each(|sort| key(&mut sort.expr, scope));
+    for sort in sorts {
+        key(&mut sort.expr, scope);
+        // The place of nulls would apply to inner ones too.
+        if sort.asc == sort.nulls_first && is_nested(&sort.expr, scope) {
+            sort.expr = Call::Sortable.on([std::mem::take(&mut sort.expr)]);
+        }
+    }
 }
 
 fn all_columns(node: &mut Arc<LogicalPlan>) -> Result<()> {

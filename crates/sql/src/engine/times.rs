@@ -133,14 +133,24 @@ pub(super) fn check_pattern(pattern: &str) -> Result<()> {
 
 /// Returns whether a `date_bin` asks for the days of a zone. DataFusion would count those of UTC.
 pub(super) fn bins_local_days(size: &Expr, time: &Expr, origin: &[Expr], scope: &Scope<'_>) -> bool {
-    let is_local = |origin| match text_of(origin) {
-        // No offset follows the date.
-        Some(text) => text.bytes().skip(11).all(|byte| byte.is_ascii_digit() || b":.".contains(&byte)),
-        None => matches!(scope.type_of(origin), Timestamp(_, None) | Date32),
-    };
     let written = text_of(size).and_then(|text| parse_interval_month_day_nano(text).ok());
     let size = written.map_or_else(|| size.clone(), |size| lit(ScalarValue::IntervalMonthDayNano(Some(size))));
-    has_whole_days(&size) && is_on_clocks(time, scope) && origin.iter().all(is_local)
+    has_whole_days(&size) && is_on_clocks(time, scope) && origin.iter().all(|origin| has_no_zone(origin, scope))
+}
+
+fn has_no_zone(time: &Expr, scope: &Scope<'_>) -> bool {
+    match text_of(time) {
+        // No offset follows the date.
+        Some(text) => text.bytes().skip(11).all(|byte| byte.is_ascii_digit() || b":.".contains(&byte)),
+        None => matches!(scope.type_of(time), Timestamp(_, None) | Date32 | DataType::Null),
+    }
+}
+
+/// Returns whether one of the values stands for the clocks of a zone, and no other for a point in time.
+pub(super) fn are_local(values: &[(&mut Expr, &Scope<'_>)]) -> bool {
+    let others = Vec::from_iter(values.iter().filter(|(value, scope)| !is_on_clocks(value, scope)));
+    others.len() < values.len()
+        && others.iter().all(|(value, scope)| has_no_zone(value, scope) && !is_since_epoch(value, scope))
 }
 
 fn has_part(whole: &Expr, test: impl Fn(&Expr) -> bool) -> bool {
@@ -150,7 +160,7 @@ fn has_part(whole: &Expr, test: impl Fn(&Expr) -> bool) -> bool {
 }
 
 /// Gives one type to times that are compared, or that take each other's place. DataFusion would choose the coarsest unit, and
-/// take a day for longer than any number of hours. With `by_clocks`, local times of one zone lose it too.
+/// take a day for longer than any number of hours. With `by_clocks`, all lose their zones.
 pub(super) fn unify(values: &mut [(&mut Expr, &Scope<'_>)], by_clocks: bool) {
     let (mut unit, mut zones) = (Microsecond, Vec::new());
     for (value, scope) in &*values {
@@ -166,7 +176,7 @@ pub(super) fn unify(values: &mut [(&mut Expr, &Scope<'_>)], by_clocks: bool) {
     let first = zones.iter().flatten().next();
     let on_clocks = values.iter().filter(|(value, scope)| is_on_clocks(value, scope)).count();
     let has_several = zones.iter().flatten().any(|zone| Some(zone) != first);
-    let is_local = on_clocks > 1 && (has_several || by_clocks);
+    let is_local = by_clocks || on_clocks > 1 && has_several;
     let timestamp = (!zones.is_empty()).then(|| Timestamp(unit, first.filter(|_| !is_local).cloned()));
     for (value, scope) in values {
         match (scope.type_of(value), &timestamp) {

@@ -28,7 +28,7 @@ pub const TIME: DataType = DataType::Time64(TimeUnit::Nanosecond);
 /// A duration.
 pub const DURATION: DataType = DataType::Duration(TimeUnit::Microsecond);
 
-pub(super) const UTC: &str = "+00:00";
+pub(crate) const UTC: &str = "+00:00";
 const UUID_MARK: &str = "millpond.uuid";
 const SECOND_NS: i128 = 1_000_000_000;
 

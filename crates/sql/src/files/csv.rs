@@ -12,12 +12,15 @@ use datafusion::arrow::datatypes::{DataType, Date32Type, Field, Schema, TimeUnit
 use millpond::Result;
 use millpond::source::{Csv, RecordRef};
 use millpond_connector::doubt::{Doubt, Doubts};
+use millpond_connector::remedy::Term;
+use millpond_connector::rules::Rules;
 use millpond_local::file_records::FileRecords;
 use millpond_local::{Cell, DecodeRow, Row};
 
 use super::{Listing, Provider, place, type_of_fractions, unfit};
 use crate::digits::Digits;
 use crate::engine::CHUNK_ROWS;
+use crate::engine::types::UTC;
 
 /// What a cell or a column holds, from narrow to wide.
 #[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
@@ -34,7 +37,8 @@ enum Kind {
     /// A number that needs a setting, with the message that says so.
     Ambiguous(Box<str>),
     Date,
-    Time(TimeUnit),
+    /// With whether it has an offset.
+    Time(TimeUnit, bool),
     /// Text that a setting would make a number or a date, with the warning that says so. Queries may parse it themselves.
     Unparsed(Box<str>),
     Text,
@@ -48,12 +52,13 @@ impl Kind {
             (Fraction(one), Integer(other) | Fraction(other)) | (Integer(other), Fraction(one)) => {
                 Fraction(one.widen(other))
             }
+            (Time(one, has_offset), Time(other, too)) => Time(one.max(other), has_offset || too),
             (one @ (Integer(_) | LongInteger), other @ (Integer(_) | LongInteger))
             | (
                 one @ (Integer(_) | Fraction(_) | Float | Ambiguous(_)),
                 other @ (Integer(_) | Fraction(_) | Float | Ambiguous(_)),
             )
-            | (one @ (Date | Time(_)), other @ (Date | Time(_))) => one.max(other),
+            | (one @ (Date | Time(..)), other @ (Date | Time(..))) => one.max(other),
             (kind @ Unparsed(_), Integer(_) | Fraction(_) | Float | Date | Unparsed(_))
             | (Integer(_) | Fraction(_) | Float | Date, kind @ Unparsed(_)) => kind,
             _ => Text,
@@ -69,7 +74,17 @@ impl Kind {
             Kind::Float => DataType::Float64,
             Kind::Ambiguous(message) => return Err(unfit(message)),
             Kind::Date => DataType::Date32,
-            Kind::Time(unit) => DataType::Timestamp(unit, None),
+            Kind::Time(unit, true) if Rules::of_batch() >= Rules::Third => {
+                let doubts = Doubts::here().part(column);
+                let has_zone = doubts.prevents(Doubt::ZONELESS_COLUMN);
+                doubts.note(
+                    Doubt::ZONELESS_COLUMN,
+                    (!has_zone).into(),
+                    format_args!("column `{column}` loses its zone"),
+                );
+                DataType::Timestamp(unit, has_zone.then(|| UTC.into()))
+            }
+            Kind::Time(unit, _) => DataType::Timestamp(unit, None),
             Kind::Unparsed(detail) => {
                 Doubts::here().part(column).raise(Doubt::UNPARSED_COLUMN, 1, detail)?;
                 DataType::Utf8
@@ -125,12 +140,13 @@ fn kind_of_date(text: &str) -> Kind {
     match text.as_bytes() {
         [_, _, _, _, b'-', _, _, b'-', _, _] if Date32Type::parse(text).is_some() => Kind::Date,
         bytes if bytes.get(16) == Some(&b':') && is_time() => {
+            let has_offset = bytes[17..].iter().any(|byte| !byte.is_ascii_digit() && *byte != b'.');
             let fraction = text.split_once('.').unwrap_or_default().1;
             match fraction.bytes().take_while(u8::is_ascii_digit).count() {
-                0 => Kind::Time(TimeUnit::Second),
-                1..=3 => Kind::Time(TimeUnit::Millisecond),
-                4..=6 => Kind::Time(TimeUnit::Microsecond),
-                7..=9 => Kind::Time(TimeUnit::Nanosecond),
+                0 => Kind::Time(TimeUnit::Second, has_offset),
+                1..=3 => Kind::Time(TimeUnit::Millisecond, has_offset),
+                4..=6 => Kind::Time(TimeUnit::Microsecond, has_offset),
+                7..=9 => Kind::Time(TimeUnit::Nanosecond, has_offset),
                 _ => Kind::Text,
             }
         }
@@ -210,7 +226,7 @@ fn schema_of(files: &[PathBuf], csv: &Csv, wants_decimals: bool) -> Result<Schem
             kinds.iter_mut().zip(places).for_each(|(kind, place): (&mut Kind, _)| kind.widen(own_kinds[place].clone()));
         } else if !own_names.is_empty() {
             let (path, own, others) = (path.display(), own_names.join(", "), names.join(", "));
-            let advice = "Choose the columns with `csv_as`";
+            let advice = Term("Choose the columns with `csv_as`", "Make a FileTable of each kind of file");
             return Err(unfit(format!(
                 "{path} has the columns {own}, but the files before it have {others}. {advice}"
             )));

@@ -142,6 +142,21 @@ fn doubt_float_column() {
 }
 
 #[test]
+fn doubt_zoneless_column() {
+    use millpond_connector::doubt::{Doubts, Edition};
+
+    let files =
+        folder(&[("1.csv", "sold,due\n2026-01-15T23:30:00Z,2026-01-15 23:30:00\n2026-01-15 10:00:00.5+01:00,\n")]);
+    let sql = "select concat(max(date_part('day', sold at time zone 'Europe/Berlin')), ' ', max(due)) from t";
+    let outcomes = [1, 2].map(|number| {
+        let doubts = Doubts::new(Edition { number, allowed: Vec::new() });
+        let tables = doubts.run(|| Tables::new().csv("t", &files));
+        format!("{}, {} doubts", rows::<String>(tables, sql)[0], doubts.raised().len())
+    });
+    assert_eq!(outcomes, ["15 2026-01-15T23:30:00, 1 doubts", "16 2026-01-15T23:30:00, 0 doubts"]);
+}
+
+#[test]
 fn a_table_with_a_type_has_the_doubts_of_its_program() {
     use millpond_connector::doubt::{Doubt, Doubts, Edition};
 

@@ -103,6 +103,36 @@ fn in_the_edition_local_times_count_the_hours_of_their_clocks() {
 }
 
 #[test]
+fn in_the_edition_a_local_time_meets_timestamps_dates_and_texts_on_the_clocks() {
+    let local = |time, zone| format!("(timestamptz '2026-{time}:00Z' at time zone '{zone}')");
+    let [spring, autumn, noon] = ["03-29 01:10", "10-25 00:30", "10-25 11:00"].map(|time| local(time, "Europe/Berlin"));
+    let without_midnight = local("09-06 15:00", "America/Santiago");
+    check_in_edition(&format!(
+        "select extract(epoch from {noon} - {noon}::date::timestamp) / 3600 => 12.0
+        select extract(epoch from {noon} - {noon}::date) / 3600 => 12.0
+        select {autumn} = {autumn}::timestamp => true
+        select {autumn} in ({autumn}::timestamp, null) => true
+        select {autumn} < timestamp '2026-10-25 02:20:00' => false
+        select {spring} > '2026-03-29 02:30:00' => true
+        select {spring} > '2026-03-29T01:30:00Z' => false
+        select {without_midnight} >= date '2026-09-06' => true"
+    ));
+}
+
+#[test]
+fn a_local_period_is_one_group_although_its_first_hour_repeats() {
+    let groups = |unit, zone, [one, other]: [&str; 2]| {
+        format!(
+            "select count(*) from (values (timestamptz '2026-{one}:00Z'), (timestamptz '2026-{other}:00Z')) t(a) \
+             group by date_trunc('{unit}', a at time zone '{zone}') => 2"
+        )
+    };
+    check(&groups("hour", "Europe/Berlin", ["10-25 00:30", "10-25 01:30"]));
+    check(&groups("day", "Atlantic/Azores", ["10-25 00:30", "10-25 12:00"]));
+    check(&groups("month", "America/Havana", ["11-01 04:30", "11-15 12:00"]));
+}
+
+#[test]
 fn aggregates_see_exactly_their_rows() {
     check(
         "select first_value(cents order by cents desc) filter (where tip <> 5) from batch group by shop => - 1100
@@ -229,6 +259,20 @@ fn for_min_and_max_a_null_in_a_struct_is_above_all_values() {
         (min({a: tip, b: -price}) over (order by cents rows 1 preceding)).b => -100 -9.5 -9.5
         (min([{a: tip, b: price}]) over (order by cents))[1].b => 9.5 9.5 9.5
         select max({a: tip}).a from batch where cents = 0 => -",
+    );
+}
+
+#[test]
+fn so_it_is_in_a_comparison() {
+    check(
+        "where {a: tip} > {a: 1000} => 1200 1300
+        where (tip, price) <= (1000, 0) => 1100
+        where [cents, tip] between [1200, 5] and [1300, 5] => 1200
+        greatest({a: tip, b: 1}, {a: 1000, b: 2}, null).b => 1 1 2
+        least([tip, 1], [1000, 2])[2] => 1 2 2
+        select count(*) from batch a join batch b on {a: a.tip} < {a: b.tip} => 2
+        select cents from batch order by [tip] desc nulls last, cents limit 1 => 1200
+        select cents from batch order by {a: tip} nulls first limit 1 => 1100",
     );
 }
 

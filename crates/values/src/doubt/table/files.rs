@@ -33,6 +33,9 @@ doubts! {
     UNPARSED_COLUMN "unparsed_column": RefusesStart,
         "SQL reads a CSV column of ambiguous numbers or dates as text.",
         rust: "Set the decimal mark or the date order with `csv_with`.";
+    ZONELESS_COLUMN "zoneless_column": SafeDefault("gives it the zone UTC"),
+        "SQL reads a column of CSV whose times have offsets as timestamps without a zone, which `at time zone` takes for local ones.",
+        both: "Cast the column to `timestamptz` first.";
     FLOAT_COLUMN "float_column": SafeDefault("reads decimals"),
         "SQL reads a column of CSV or JSON with numbers such as 2.50 as floats, so money can be rounded wrongly.",
         rust: "Call `decimals` on the tables, or give the types with `csv_as` or `json_as`.";
