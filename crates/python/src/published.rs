@@ -49,6 +49,7 @@ struct Class {
     needs_own_json: bool,
     values: HashMap<String, Vec<u8>>,
     is_int_enum: bool,
+    reads_seconds: bool,
     aliases: Option<String>,
 }
 
@@ -139,6 +140,14 @@ impl Publisher {
         for names in value.records().filter(|names| names.contains(':')) {
             let class = self.class(names)?;
             has_say |= class.has_say;
+            if class.reads_seconds {
+                let (doubts, name) = of_class(names);
+                doubts.raise(
+                    Doubt::DURATION_AS_NUMBER,
+                    1,
+                    format_args!("{name} would read its microseconds as seconds"),
+                )?;
+            }
             if class.needs_own_json {
                 let (doubts, name) = of_class(names);
                 let detail = "cannot read the JSON that the sink writes for it, because it has its own form for fields, tags, \

@@ -36,7 +36,8 @@ pub(crate) fn add(stream: Stream<'_>, node: &Arguments<'_>, is_test: bool) -> Re
     let upsert = sink.optional("upsert")?;
     let publisher = Publisher::new(
         match format {
-            Format::Csv | Format::Rows { .. } => "ROWS",
+            Format::Csv => "CELLS",
+            Format::Rows { .. } => "ROWS",
             _ if sink.flag("own_json")? => "OWN_JSON",
             _ if sink.part("value_format")?.is_some() => "ROWS",
             _ => "FIELDS",

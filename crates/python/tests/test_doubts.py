@@ -255,8 +255,9 @@ def rows_of(calls, directory, doubt, place, row_type, table="calls"):
     def application(edition):
         own = directory / str(edition)
         app = mp.StreamingContext(f"{doubt}-{edition}", directory=own / "pond", batch_interval=0.02, edition=edition)
-        changes = app.source("in", mp.PostgresSource(calls, table, slot=f"{doubt}_{edition}"), row_type)
-        changes.flat_map(lambda change: [change.row] if change.row else []).sink("out", mp.FileSink(own / "out", format="json"))
+        changes = app.source("in", mp.PostgresSource(calls, table, slot=f"{doubt}_{table}_{edition}"), row_type)
+        rows = changes.flat_map(lambda change: [change.row] if change.row else [])
+        rows.sink("out", mp.FileSink(own / "out", format="json", own_json=True))
         return app
 
     new = application(2)
@@ -275,6 +276,14 @@ def test_column_as_duration(calls, tmp_path):
         length: timedelta
 
     assert rows_of(calls, tmp_path, "column_as_duration", "in:length", Call) == ['{"length":30}', '{"length":40}']
+
+
+def test_pydantic_takes_no_month_for_thirty_days_unnoticed(calls, tmp_path):
+    class Rent(pydantic.BaseModel):
+        term: timedelta
+
+    psql(calls, "CREATE TABLE rents (id int PRIMARY KEY, term interval); INSERT INTO rents VALUES (1, '1 month'), (2, '1 year')")
+    assert len(rows_of(calls, tmp_path, "column_as_duration", "in:term", Rent, "rents")) == 2
 
 
 def test_ambiguous_json_column(calls, tmp_path):

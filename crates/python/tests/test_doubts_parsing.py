@@ -1,6 +1,7 @@
 """Each doubt of the parsers is shown, prevented by the edition, and allowed."""
 
 import dataclasses
+import enum
 import re
 from datetime import timedelta
 
@@ -56,6 +57,18 @@ def test_number_as_duration():
     case = record(list[timedelta]), ['{"k":[90,0,90]}']
     assert "microseconds=90" in shown_and_allowed("number_as_duration", "in:Record.k", 2, *case)[0]
     with pytest.raises(mp.Error, match=re.escape('allow("number_as_duration", "in:Record.k")')):
+        outcome(*case, 2)
+
+
+Numbered = enum.Enum("Numbered", {"LOW": 1, "HIGH": 2})
+Opposite = enum.Enum("Opposite", {"N": "S", "S": "N", "UP": "up"})
+
+
+@pytest.mark.parametrize(("cls", "doubtful", "plain"), [(Numbered, "2", '"HIGH"'), (Opposite, '"N"', '"up"')])
+def test_enum_in_other_form(cls, doubtful, plain):
+    case = record(cls), [f'{{"k":{doubtful}}}', f'{{"k":{plain}}}']
+    assert len(shown_and_allowed("enum_in_other_form", "in:Record.k", 1, *case)) == 2
+    with pytest.raises(mp.Error, match=re.escape('allow("enum_in_other_form", "in:Record.k")')):
         outcome(*case, 2)
 
 

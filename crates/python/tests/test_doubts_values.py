@@ -221,6 +221,18 @@ def test_duration_as_number(sink, rig):
     assert refused("duration_as_number", place, rig.writes(target, {"v": timedelta(seconds=90)})) == wanted
 
 
+class Call(pydantic.BaseModel):
+    took: timedelta
+
+
+def test_a_class_that_would_read_the_microseconds_of_csv_as_seconds(rig):
+    assert refused("duration_as_number", "out:Call", rig.writes(rig.file("csv"), Call(took=timedelta(seconds=90)))) == "90000000"
+
+
+def test_a_row_of_csv_without_any_value_does_not_look_like_a_blank_line(rig):
+    assert rig.writes(rig.file("csv"), {"a": None, "b": None})() == ([], '"",')
+
+
 def test_text_as_json(rig):
     union, declared = (
         rig.columns(mp.DeltaSink, {"v": int | str}),

@@ -169,8 +169,7 @@ class Parser:
                 return _time(origin, where)
             return _duration(where) if origin is timedelta else _scalar(origin, where)
         if isinstance(origin, enum.EnumMeta):
-            members: dict[str, Any] = dict(origin.__members__)
-            return lambda value: members[value] if type(value) is str and value in members else origin(value)
+            return _member(origin, where)
         if origin in LISTS:
             return self._list(annotation, where)
         if origin in MAPS:
@@ -397,6 +396,20 @@ def _duration(where: str) -> Parse:
         made = convert(value)
         if type(value) is int and value != 0:
             _doubts.raise_("number_as_duration", detail, field_of(where))
+        return made
+
+    return parse
+
+
+def _member(cls: Any, where: str) -> Parse:
+    members: dict[str, Any] = dict(cls.__members__)
+    contested = {one.value for one in cls if type(one.value) is str and members.get(one.value, one) is not one}
+    hides_numbers = not issubclass(cls, int | enum.Flag)
+
+    def parse(value: Any) -> Any:
+        made = members[value] if type(value) is str and value in members else cls(value)
+        if value in contested if type(value) is str else hides_numbers and type(value) is int:
+            _doubts.raise_("enum_in_other_form", f"a sink would not write {where} as it was read", field_of(where))
         return made
 
     return parse

@@ -118,6 +118,8 @@ class _Column:
         try:
             value = self._document(column, text) if cls is _Document else _OF_TEXT.get(cls, cls)(text)
         except (ArithmeticError, LookupError, ValueError):
+            if cls is timedelta and self._wanted is timedelta and self._library == "pydantic" and text.startswith("P"):
+                _doubts.raise_("column_as_duration", f"column {column} has months or years, which have no fixed length", column)
             return text
         if cls is int and self._wanted is timedelta and not self._library:
             _doubts.raise_("column_as_duration", f"column {column} counts as microseconds of a timedelta", column)

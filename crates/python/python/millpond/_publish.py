@@ -89,14 +89,16 @@ class Class(NamedTuple):
     values: Mapping[str, bytes] = {}
     """The encoded values of the members of an `Enum`, where they are texts or integers, and differ from the names."""
     is_int_enum: bool = False
+    reads_seconds: bool = False
+    """It has a duration, and would take the number that the sink writes for seconds."""
     aliases: str | None = None
     """The names under which its fields are read, if they differ."""
 
 
 class _Writers:
-    def __init__(self, *libraries: str, excludes: bool = True, is_json: bool = False) -> None:
+    def __init__(self, *libraries: str, excludes: bool = True, is_json: bool = False, is_csv: bool = False) -> None:
         """The classes of `libraries` write their own JSON."""
-        self._libraries, self._excludes, self._is_json = libraries, excludes, is_json
+        self._libraries, self._excludes, self._is_json, self._is_csv = libraries, excludes, is_json, is_csv
         self._special = functools.lru_cache(maxsize=1024)(self._find)
 
     def __getitem__(self, cls: type) -> _codec.Encoder:
@@ -119,7 +121,9 @@ class _Writers:
         has_own_json = bool(_libraries.library_of(cls)) and _codec.registered_decoder(cls) is None
         renamed = {name: field.alias for name, field in _codec.pydantic_fields(cls).items()} | _libraries._renamed(cls)
         aliases = "\0".join(renamed.get(name) or name for name in fields) if any(renamed.values()) else None
-        return Class(self._special(cls) is not None, self._is_json and has_own_json and _reads_other_forms(cls), aliases=aliases)
+        needs_own_json = self._is_json and has_own_json and _reads_other_forms(cls)
+        reads_seconds = self._is_csv and has_own_json and timedelta in _libraries.reachable(cls, [])
+        return Class(self._special(cls) is not None, needs_own_json, reads_seconds=reads_seconds, aliases=aliases)
 
     def _find(self, cls: type) -> _codec.Encoder | None:
         if (fields := _codec.fields_of(cls)) is None:
@@ -138,6 +142,7 @@ class _Writers:
 
 
 ROWS = _Writers()
+CELLS = _Writers(is_csv=True)
 FIELDS = _Writers(is_json=True)
 OWN_JSON = _Writers("pydantic", "msgspec")
 FED = _Writers("msgspec", excludes=False)

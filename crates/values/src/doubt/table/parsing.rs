@@ -10,6 +10,9 @@ doubts! {
     NUMBER_AS_DURATION "number_as_duration": Stops,
         "A number for a `timedelta` counts as microseconds, which is what sinks write.",
         python: "For another unit, annotate it as `int`.";
+    ENUM_IN_OTHER_FORM "enum_in_other_form": Stops,
+        "A member of an `Enum` is read from a number although sinks write its name, or from a name that is the value of another member.",
+        python: "Derive the class from `IntEnum`, or give its members other names.";
     OWN_CONVERSION "own_conversion": Shown,
         "A class converts a field itself, and gets another value than Millpond would.",
         python: "Annotate the field as `Any`, or remove the conversion.";

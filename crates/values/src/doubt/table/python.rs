@@ -17,8 +17,8 @@ doubts! {
         "pandas gets a column of integers as floats, because one is `None`.",
         python: "Replace `None` first, or take a batch of Polars or Arrow.";
     COLUMN_AS_DURATION "column_as_duration": Stops,
-        "An integer column of Postgres counts as the microseconds of a `timedelta`.",
-        python: "Annotate the field as `int`, and convert it.";
+        "An integer column of Postgres counts as the microseconds of a `timedelta`, or pydantic gives a length to the months of an interval.",
+        python: "Annotate the field as `int` or `str`, and convert it.";
     AMBIGUOUS_JSON_COLUMN "ambiguous_json_column": Stops,
         "A string or `null` in a JSON column of Postgres looks like JSON text or `NULL` afterwards.",
         python: "Annotate the field as `str` to keep its JSON text.";

@@ -36,7 +36,7 @@ doubts! {
         "A record is written as the branch of an Avro union that its fields fit, although that has another name.",
         both: "Give the type the name of its branch, or add that name to the branch's `aliases`.";
     DURATION_AS_NUMBER "duration_as_number": Stops,
-        "A `timedelta` is written as its microseconds into a float, or into a column of Postgres that is no `interval`.",
+        "A `timedelta` is written as its microseconds into a float, into a column of Postgres that is no `interval`, or into CSV from a class that would read seconds.",
         python: "Convert it, for example with `total_seconds()`.";
     TEXT_AS_JSON "text_as_json": Stops,
         "A `str` gets quotes, because its column of Parquet, Delta or Iceberg is JSON text, as that of a union is.",
