@@ -279,3 +279,5 @@ def test_a_member_of_an_enum_finds_itself_in_state(tmp_path):
         channel.push_blocking((Fruit.APPLE, Size.LARGE))
     query = "select count(*) from sizes where key = $1 and value = $2"
     assert mp.StateTables(tmp_path).query(query, Fruit.APPLE, Size.LARGE, row_type=int) == [1]
+    with pytest.raises(TypeError, match=r"parameter \$1 is both a member and a text"):
+        mp.StateTables(tmp_path).query(query, enum.Enum("Text", {"APPLE": "apple"}, type=str).APPLE, Size.LARGE)

@@ -168,8 +168,13 @@ def _stays_unique(row_type: RowType) -> bool:
 
 
 def parameter(number: int, value: object) -> dict[str, Any]:
-    # State has the names of members.
-    value = value.name if isinstance(value, enum.Enum) and not isinstance(value, enum.Flag) else value
+    if isinstance(value, enum.Enum) and not isinstance(value, enum.Flag):
+        if isinstance(value, str) and value != value.name:
+            raise TypeError(
+                f"parameter ${number} is both a member and a text, and state has the names of members. Pass its .name for a column "
+                "of that Enum, or its .value for a column of text"
+            )
+        value = value.name
     is_local = isinstance(value, datetime) and value.tzinfo is None
     field = Columns({"": "local_timestamp"} if is_local else {})._field("", type(value), ())
     if field[1] in ("json", "struct"):
