@@ -18,9 +18,18 @@ struct Narrow {
 
 pub(crate) type EachChunk = dyn Fn(&mut dyn std::any::Any, &Task, &mut AnyOut<'_>) -> Result<()> + Send + Sync;
 
-/// Returns the work of `map`.
+/// Returns the work of `map`. Each call is a sign of life, because a slow function can take minutes for a chunk.
 pub(crate) fn mapping<T: 'static, U: 'static>(f: impl Fn(T) -> U + Send + Sync + 'static) -> Box<EachChunk> {
-    Box::new(move |chunk, task, out| typed(out)(take(chunk).into_iter().map(watched(task, &f)).collect()))
+    // Unlike `collect`, a loop shares its code with the other functions of the same types.
+    Box::new(move |chunk, task, out| {
+        let (records, watch) = (take(chunk), task.watch());
+        let mut made = Vec::with_capacity(records.len());
+        for record in records {
+            watch.pulse();
+            made.push(f(record));
+        }
+        typed(out)(made)
+    })
 }
 
 /// Returns the work of `try_map`.
@@ -28,7 +37,13 @@ pub(crate) fn try_mapping<T: 'static, U: 'static>(
     f: impl Fn(T) -> Result<U> + Send + Sync + 'static,
 ) -> Box<EachChunk> {
     Box::new(move |chunk, task, out| {
-        typed::<U>(out)(take(chunk).into_iter().map(watched(task, &f)).collect::<Result<_>>()?)
+        let (records, watch) = (take(chunk), task.watch());
+        let mut made = Vec::with_capacity(records.len());
+        for record in records {
+            watch.pulse();
+            made.push(f(record)?);
+        }
+        typed(out)(made)
     })
 }
 
@@ -123,8 +138,9 @@ impl<'b, T: Send + 'static> Rdd<'b, T> {
     {
         let own = label.clone();
         self.narrow_in_task(label, move |records, task, out| {
-            let (mut made, f) = (chunk(), watched(task, &f));
+            let (mut made, watch) = (chunk(), task.watch());
             for record in records {
+                watch.pulse();
                 for result in f(record) {
                     if made.len() == chunk_len::<U>() {
                         out(std::mem::replace(&mut made, chunk()))?;
@@ -323,15 +339,6 @@ impl AnyRdd {
 
     fn union_of_any(env: Env, parents: Vec<Self>) -> Self {
         Rdd::of_any(env, Box::new(Union { parents }))
-    }
-}
-
-/// Makes each call of a function a sign of life, because a slow one can take minutes for a chunk.
-fn watched<T, U>(task: &Task, f: impl Fn(T) -> U) -> impl Fn(T) -> U {
-    let watch = task.watch();
-    move |record| {
-        watch.pulse();
-        f(record)
     }
 }
 

@@ -91,7 +91,7 @@ impl<T: Send + 'static> DStream<'_, T> {
     pub fn key_forms(&self, key_of: fn(&T) -> &dyn Any) -> KeyForms {
         let (forms, node, label) = (KeyForms::default(), self.node(), self.label.clone());
         let shared = forms.clone();
-        self.node.replace(Node::new(move |run| {
+        self.set_node(Node::new(move |run| {
             let (rdd, forms) = (node.rdd(run)?, shared.clone());
             if forms.is_full() {
                 return Ok(rdd);

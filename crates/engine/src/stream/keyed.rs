@@ -56,8 +56,8 @@ impl<'g, K: Key, V: Send + 'static> DStream<'g, (K, V)> {
     /// ```
     pub fn reduce_by_key(self, f: impl Fn(V, V) -> V + Send + Sync + 'static) -> DStream<'g, (K, V)> {
         let (f, scope) = (Arc::new(f), self.scope_of_combined("reduce_by_key"));
-        let merge = self.has_plain_share().then(|| reducing(f.clone()));
-        self.apply("reduce_by_key", reducing(f)).combined(scope, merge)
+        let merge = self.has_plain_share().then(|| reducing::<K, _>(f.clone()));
+        self.cast().apply_boxed("reduce_by_key", reducing::<K, _>(f)).cast::<(K, V)>().combined(scope, merge)
     }
 
     /// Says how the next shuffle merges the values that several tasks have combined for a key. The Python package needs it, because
@@ -65,7 +65,7 @@ impl<'g, K: Key, V: Send + 'static> DStream<'g, (K, V)> {
     #[doc(hidden)]
     pub fn merged_by(mut self, f: impl Fn(V, V) -> V + Send + Sync + 'static) -> Self {
         if matches!(self.scope, Scope::Partial(_, Pieces::Apart)) {
-            self.merge = Some(reducing(Arc::new(f)).into());
+            self.merge = Some(reducing::<K, _>(Arc::new(f)).into());
         }
         self
     }
@@ -76,7 +76,7 @@ impl<'g, K: Key, V: Send + 'static> DStream<'g, (K, V)> {
     }
 
     /// Describes the output of an operator that combines by key.
-    fn combined(self, scope: Scope, merge: Option<Merge<K, V>>) -> Self {
+    fn combined(self, scope: Scope, merge: Option<Box<Apply>>) -> Self {
         DStream { merge: merge.map(Arc::from), scope, ..self }.of_results()
     }
 
@@ -94,7 +94,7 @@ impl<'g, K: Key, V: Send + 'static> DStream<'g, (K, V)> {
             values.extend(more);
             values
         };
-        let merge = self.has_plain_share().then(|| reducing(Arc::new(append)));
+        let merge = self.has_plain_share().then(|| reducing::<K, _>(Arc::new(append)));
         self.apply("group_by_key", |rdd, label, _| Ok(rdd.group_by_key_labelled(label, None))).combined(scope, merge)
     }
 
@@ -193,7 +193,7 @@ impl<'g, K: Key, V: Send + 'static> DStream<'g, (K, V)> {
     ) -> DStream<'g, (K, C)> {
         let (create, add, merge) = (Arc::new(create), Arc::new(add), Arc::new(merge));
         let scope = self.scope_of_combined("combine_by_key");
-        let across_tasks = self.has_plain_share().then(|| reducing(merge.clone()));
+        let across_tasks = self.has_plain_share().then(|| reducing::<K, _>(merge.clone()));
         let combined = self.apply("combine_by_key", move |rdd, label, _| {
             let (create, add, merge) = (create.clone(), add.clone(), merge.clone());
             Ok(rdd.combine(label, None, move |v| create(v), move |c, v| add(c, v), move |a, b| merge(a, b)))
@@ -202,12 +202,10 @@ impl<'g, K: Key, V: Send + 'static> DStream<'g, (K, V)> {
     }
 }
 
-type Merge<K, V> = Box<Apply<(K, V), (K, V)>>;
-
-fn reducing<K: Key, V: Send + 'static>(f: Arc<impl Fn(V, V) -> V + Send + Sync + 'static>) -> Merge<K, V> {
+fn reducing<K: Key, V: Send + 'static>(f: Arc<impl Fn(V, V) -> V + Send + Sync + 'static>) -> Box<Apply> {
     Box::new(move |rdd, label, _| {
         let f = f.clone();
-        Ok(rdd.reduce_by_key_labelled(label, move |a, b| f(a, b)))
+        Ok(rdd.cast::<(K, V)>().reduce_by_key_labelled(label, move |a, b| f(a, b)).cast())
     })
 }
 

@@ -113,7 +113,7 @@ pub(crate) use window::WINDOW;
 #[must_use = "a stream that ends in no output is never computed"]
 pub struct DStream<'g, T> {
     pub(crate) graph: Graph<'g>,
-    node: RefCell<Node<T>>,
+    node: RefCell<Node>,
     /// Position in the graph, for messages: `lines.flat_map`.
     pub(crate) label: Arc<str>,
     /// The named operators or sources directly upstream, for the fingerprint.
@@ -128,7 +128,7 @@ pub struct DStream<'g, T> {
     scope: Scope,
     lineage: Lineage,
     /// Merges what several tasks have for a key, if this is the direct output of an operator that combines by key.
-    merge: Option<Arc<Apply<T, T>>>,
+    merge: Option<Arc<Apply>>,
     /// Finds the records that remove their key, if these are the updates of a table.
     is_removal: Option<fn(&T) -> bool>,
     /// Later records can take earlier ones back, so none may be skipped alone.
@@ -195,7 +195,7 @@ impl<'g> DStream<'g, Untyped> {
     }
 
     /// Takes a box, so that it is not compiled for each function.
-    fn apply_boxed(self, operator: &str, f: Box<Apply<Untyped, Untyped>>) -> Self {
+    fn apply_boxed(self, operator: &str, f: Box<Apply>) -> Self {
         let label: Arc<str> = format!("{}.{operator}", self.label).into();
         let (node, inner, upstream) = (self.node(), label.clone(), self.as_stateless_upstream());
         DStream::new(self.graph, label, upstream, move |run| f(node.rdd(run)?, &inner, run))
@@ -215,7 +215,7 @@ impl<'g, T: Send + 'static> DStream<'g, T> {
     /// Converts to or from a stream of [`Untyped`] records. What depends on their type is left out.
     fn cast<U>(self) -> DStream<'g, U> {
         DStream {
-            node: RefCell::new(self.node().cast()),
+            node: self.node,
             graph: self.graph,
             label: self.label,
             upstream: self.upstream,
@@ -261,7 +261,12 @@ impl<'g, T: Send + 'static> DStream<'g, T> {
     }
 
     pub(crate) fn node(&self) -> Node<T> {
-        self.node.borrow().clone()
+        self.node.borrow().clone().cast()
+    }
+
+    /// Changes what this handle passes on, without a new step.
+    pub(crate) fn set_node(&self, node: Node<T>) {
+        self.node.replace(node.cast());
     }
 
     /// Creates an unnamed stream whose `Rdd` is a function of this stream's `Rdd`.
@@ -274,16 +279,15 @@ impl<'g, T: Send + 'static> DStream<'g, T> {
     }
 }
 
-type Apply<T, U> = dyn Fn(Rdd<'static, T>, &Arc<str>, &Arc<BatchRun>) -> Result<Rdd<'static, U>> + Send + Sync;
+type Apply = dyn Fn(AnyRdd, &Arc<str>, &Arc<BatchRun>) -> Result<AnyRdd> + Send + Sync;
 
 impl<T: Clone + Send + 'static> Clone for DStream<'_, T> {
     /// Returns a second handle to the same stream. Each batch is computed once and kept until both handles have read
     /// it.
     fn clone(&self) -> Self {
-        let mut node = self.node.borrow_mut();
         // Wrapping an already shared node only costs one more lookup per batch.
-        let shared = self.graph.by_round(&self.lineage, run::share(self.graph.next_memo(), node.clone()).cast()).cast();
-        *node = shared.clone();
+        let shared = self.graph.by_round(&self.lineage, run::share(self.graph.next_memo(), self.node()).cast());
+        self.node.replace(shared.clone());
         if let Some(source) = self.source {
             self.graph.with_parts(|parts| parts.cloned_sources.push(source.number));
         }

@@ -73,13 +73,10 @@ impl<'g, K: Key, V: Serialize + DeserializeOwned + Send + 'static> DStream<'g, (
         let pairs = received.try_map(move |record| wire.pair(&of_reader, &record.key, &record.value)).screened(name);
         let Some(merge) = merge.filter(|_| scope != Scope::WholeKeys) else { return pairs.in_scope(scope) };
         graph.needs_batches(&pairs.lineage);
-        let merged =
-            pairs.apply(
-                "merge",
-                move |pairs, label, run| {
-                    if Rules::of_batch() < Rules::Second { Ok(pairs) } else { merge(pairs, label, run) }
-                },
-            );
+        let merge = move |pairs, label: &_, run: &_| {
+            if Rules::of_batch() < Rules::Second { Ok(pairs) } else { merge(pairs, label, run) }
+        };
+        let merged = pairs.cast().apply_boxed("merge", Box::new(merge)).cast();
         merged.in_scope(scope)
     }
 }

@@ -90,10 +90,9 @@ mod failpoints {
 /// let json = FileSink::json("/var/lib/flags").part_limit_bytes(16 << 20);
 /// ```
 #[derive(Debug)]
-pub struct FileSink<E = Text> {
+pub struct FileSink<E: ?Sized = Text> {
     directory: PathBuf,
     format: FileFormat,
-    encoder: E,
     part_limit_bytes: u64,
     lock: Option<DirectoryLock>,
     output: Output,
@@ -102,7 +101,11 @@ pub struct FileSink<E = Text> {
     rename_to_sync: bool,
     /// The directory is inside that of an application, for a sink that moves the output on.
     is_staging: bool,
+    encoder: E,
 }
+
+/// A sink with any encoder, so that its work is compiled once.
+type Files = FileSink<dyn Send>;
 
 /// Output for the next commit.
 #[derive(Debug, Default)]
@@ -143,11 +146,15 @@ impl<E: Send + 'static> FileSink<E> {
         self.part_limit_bytes = bytes;
         self
     }
+}
 
+impl<E: ?Sized> FileSink<E> {
     fn own(&self) -> PathBuf {
         self.directory.join(OWN)
     }
+}
 
+impl Files {
     /// Gives readers what is committed of a directory that collects batches.
     fn end_roll(&mut self) -> Result<()> {
         let Some(roll) = self.roll.as_mut().filter(|_| self.lock.is_some()) else { return Ok(()) };
@@ -282,11 +289,46 @@ impl<T, M, E: Encode<T, M> + Clone> EncodedSink<T, M> for FileSink<E> {
     }
 }
 
+macro_rules! as_files {
+    ($($method:ident($this:ty $(, $name:ident: $type:ty)*) -> $result:ty;)*) => {
+        $(fn $method(self: $this $(, $name: $type)*) -> $result { Files::$method(self $(, $name)*) })*
+    };
+}
+
 impl<E: Send + 'static> Sink for FileSink<E> {
+    as_files! {
+        describe(&Self) -> String; remember(&Self) -> Vec<u8>;
+        read_cursor(&mut Self, start: &SinkStart) -> Result<Option<Cursor>>;
+        fence(&mut Self, start: &SinkStart) -> Result<Option<Cursor>>;
+        begin(&mut Self, batch: BatchTime, sources: &[SourcePositions]) -> Result<()>;
+        write(&mut Self, batch: BatchTime, records: Records) -> Result<()>;
+        prepare(&mut Self, cursor: &Cursor) -> Result<()>;
+        commit(&mut Self) -> Result<()>; abort(&mut Self) -> Result<()>; close(&mut Self) -> ();
+    }
+
     fn guarantee(&self) -> Guarantee {
         Guarantee::Transactional
     }
 
+    fn is_local(&self) -> bool {
+        true
+    }
+
+    /// Each batch has its own directory, whichever commit includes it.
+    fn takes_several_batches(&self) -> bool {
+        true
+    }
+
+    fn takes_pieces(&self) -> bool {
+        true
+    }
+
+    fn idle_until(&self) -> Option<BatchTime> {
+        Some(self.roll.as_ref().and_then(Roll::due).unwrap_or(BatchTime::NEVER))
+    }
+}
+
+impl Files {
     fn describe(&self) -> String {
         let format = match &self.format {
             FileFormat::Text { .. } | FileFormat::EscapedText => "text",
@@ -343,10 +385,6 @@ impl<E: Send + 'static> Sink for FileSink<E> {
     }
 
     /// The output directory, for the next start and for tools.
-    fn is_local(&self) -> bool {
-        true
-    }
-
     fn remember(&self) -> Vec<u8> {
         [REMEMBERED, self.absolute().as_os_str().as_bytes()].concat()
     }
@@ -357,19 +395,6 @@ impl<E: Send + 'static> Sink for FileSink<E> {
         }
         self.output = Output::Open(Staged::new(self.own(), self.part_limit_bytes));
         Ok(())
-    }
-
-    /// Each batch has its own directory, whichever commit includes it.
-    fn takes_several_batches(&self) -> bool {
-        true
-    }
-
-    fn takes_pieces(&self) -> bool {
-        true
-    }
-
-    fn idle_until(&self) -> Option<BatchTime> {
-        Some(self.roll.as_ref().and_then(Roll::due).unwrap_or(BatchTime::NEVER))
     }
 
     fn write(&mut self, batch: BatchTime, records: Records) -> Result<()> {

@@ -181,7 +181,7 @@ impl<'a> Walk<'a> {
         Some(record)
     }
 
-    #[inline]
+    #[cfg_attr(not(debug_assertions), inline)]
     fn line(&mut self) -> Option<Record<'a>> {
         self.reach_record()?;
         if self.cursor.units != Units::Binary && (!self.format.prefers_line_feeds || self.lacks_line_feeds()) {
@@ -225,7 +225,7 @@ impl<'a> Walk<'a> {
         }
     }
 
-    #[inline]
+    #[cfg_attr(not(debug_assertions), inline)]
     fn row(&mut self, layout: &Layout) -> Option<Record<'a>> {
         loop {
             self.reach_record()?;
@@ -305,7 +305,7 @@ impl<'a> Walk<'a> {
     }
 
     /// Passes what is left of the previous record. Returns `None` if nothing follows it.
-    #[inline]
+    #[cfg_attr(not(debug_assertions), inline)]
     fn reach_record(&mut self) -> Option<()> {
         if let Some(mut rest) = self.cursor.rest {
             let end = rest.end(self.text, self.cursor.dialect());

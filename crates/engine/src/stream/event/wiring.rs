@@ -122,7 +122,7 @@ impl<'g, K: Key, V: Send + 'static> EventStream<'g, (K, V)> {
             let (node, noted, label) = (keyed.node(), wiring.noted.clone(), wiring.lates.operator.clone());
             // Equal keys under this codec are equal under that of the state.
             let keys = codec::KeyCodec::of::<K>().with_exact_decimals();
-            keyed.node.replace(Node::new(move |run| {
+            keyed.set_node(Node::new(move |run| {
                 let records = node.rdd(run)?;
                 Ok(if run.is_missed {
                     records

@@ -149,7 +149,7 @@ impl<T: Send + 'static> DStream<'_, T> {
         T: Serialize,
     {
         let (node, outside, name) = (self.node(), self.graph.outside(), name.to_owned());
-        self.node.replace(crate::stream::Node::new(move |run: &Arc<BatchRun>| {
+        self.set_node(crate::stream::Node::new(move |run: &Arc<BatchRun>| {
             Ok(outside.screen(&name, run.env.batch)?.into_iter().fold(node.rdd(run)?, Rdd::screened))
         }));
         self

@@ -171,7 +171,7 @@ impl<'g, T: Send + 'static> DStream<'g, T> {
     /// ```
     pub fn served(self) -> DStream<'g, T> {
         let (label, node, inner) = (self.label.clone(), self.node(), self.node());
-        self.node.replace(Node::new(move |run| inner.rdd(run)));
+        self.set_node(Node::new(move |run| inner.rdd(run)));
         let readers = Arc::downgrade(&self.node().0);
         let unread = move || (readers.strong_count() == 0).then(|| computing(&label, node.clone()));
         self.graph.with_parts(|parts| parts.served.push(Box::new(unread)));
