@@ -285,10 +285,13 @@ impl AnySpec {
         }
         match self.migrations.get(&(stored.kind.clone(), old.version)) {
             None => refuse(format!(
-                "{both} (schema {}), and there is no migration from schema {}: add `.{}, migrate)`.",
+                "{both} (schema {}), and there is no migration from schema {}: add `{}`.",
                 schema.version,
                 old.version,
-                Term(&format!("migrate_from({}", old.version), &format!("schema({}", old.version + 1))
+                Term(
+                    &format!(".migrate_from({}, migrate)", old.version),
+                    &format!(".schema({}, migrate)", old.version + 1)
+                )
             )),
             Some((takes, migrate)) => {
                 let shape = takes(TRACER);

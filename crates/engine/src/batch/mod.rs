@@ -183,11 +183,17 @@ impl BatchBuilder {
     }
 }
 
+impl RddEnv {
+    fn under_edition<R>(&self, work: impl FnOnce() -> Result<R>) -> Result<R> {
+        self.executor.reports.doubts().or_here().run(work)
+    }
+}
+
 impl<T> Rdd<'_, T> {
     /// Runs work that is outside of the tasks of this `Rdd`, such as the planning of a query, under the edition of its context.
     #[doc(hidden)]
     pub fn under_edition<R>(&self, work: impl FnOnce() -> Result<R>) -> Result<R> {
-        self.env.executor.reports.doubts().or_here().run(work)
+        self.env.under_edition(work)
     }
 }
 
@@ -195,7 +201,7 @@ impl BatchContext {
     /// Like [`Rdd::under_edition`].
     #[doc(hidden)]
     pub fn under_edition<R>(&self, work: impl FnOnce() -> Result<R>) -> Result<R> {
-        self.env.executor.reports.doubts().or_here().run(work)
+        self.env.under_edition(work)
     }
 
     /// Creates a context with the default settings.

@@ -53,8 +53,9 @@ fn on_each_batch<'g>(node: &Arguments<'_>, inputs: Vec<(Arguments<'_>, Stream<'g
     for rows in of_empty {
         if let Err(error) = output.records(&rows) {
             // With its further lines, Python would raise it as the failure of a task.
-            return Err(Error::configuration(error.to_string().lines().next().unwrap_or_default())
-                .context("for an empty batch"));
+            return Err(
+                Error::configuration(millpond_connector::printable::first_line(&error)).context("for an empty batch")
+            );
         }
     }
     Ok(Stream::Records(results.try_map(move |rows| output.records(&rows)).flat_map(|records| records)))

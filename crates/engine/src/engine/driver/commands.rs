@@ -132,7 +132,7 @@ impl Driver {
         let looks_ahead = self.rhythm.may_sleep && plan.records() == 0;
         let is_range = times.first < times.last && rules >= Rules::Third;
         // An outcome may be logged for any batch of the range.
-        let may_skip = self.rhythm.may_sleep && is_range && self.occasion(batch).answers.0.is_empty();
+        let may_skip = self.rhythm.may_sleep && is_range && self.answers(batch).0.is_empty();
         Ok(Job {
             incarnation,
             records: plan.records(),

@@ -116,13 +116,17 @@ impl Driver {
         !self.outputs.sinks.is_empty() && self.outputs.sinks.iter().all(|sink| sink.keeps_cursors())
     }
 
+    pub(super) fn answers(&self, batch: BatchTime) -> Answers {
+        let unlogged = self.contacts.unlogged.get(&batch).filter(|_| !self.is_fixed(batch)).cloned();
+        unlogged.unwrap_or_else(|| self.journal.plans.answers(batch))
+    }
+
     /// Returns what the operators need to know about a batch.
     pub(super) fn occasion(&self, batch: BatchTime) -> Occasion {
         let is_fixed = self.is_fixed(batch);
         let to_skip =
             if self.is_following() || batch <= self.closed_until() { Vec::new() } else { self.to_skip(batch) };
-        let unlogged = self.contacts.unlogged.get(&batch).filter(|_| !is_fixed).cloned();
-        let mut answers = unlogged.unwrap_or_else(|| self.journal.plans.answers(batch));
+        let mut answers = self.answers(batch);
         let mut tables = self.journal.plans.get(batch).map(plan_rules::tables).unwrap_or_default();
         for name in answers.0.iter_mut().map(|section| &mut section.part).chain(tables.iter_mut().map(|(name, _)| name))
         {

@@ -172,13 +172,12 @@ impl<'g, T: Send + 'static> EventStream<'g, T> {
         self,
         f: impl Fn(T) -> U + Send + Sync + 'static,
     ) -> EventStream<'g, U> {
-        let scope = self.records.scope.clone();
-        self.map(f).apply(|records| records.in_scope(scope))
+        self.keeping_keys(|records| records.map(f))
     }
 
     /// Adds steps that change no key. For the Python package.
     #[doc(hidden)]
-    pub fn keeping_keys(self, add: impl FnOnce(Self) -> Self) -> Self {
+    pub fn keeping_keys<U: Send + 'static>(self, add: impl FnOnce(Self) -> EventStream<'g, U>) -> EventStream<'g, U> {
         let scope = self.records.scope.clone();
         add(self).apply(|records| records.in_scope(scope))
     }
