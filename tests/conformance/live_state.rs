@@ -102,6 +102,8 @@ fn an_answer_waits_until_the_running_batch_has_committed() {
     let late = state.clone().timeout(milliseconds(50)).get("a").unwrap_err();
     assert_eq!(late.kind(), ErrorKind::Retry);
     assert!(late.to_string().contains("`sums` could not be read within 50ms"), "{late}");
+    // A future learns of its timeout from the context, which has then dropped the question before it too.
+    assert_eq!(ready(state.clone().timeout(milliseconds(50)).get_async("a")).unwrap_err().kind(), ErrorKind::Retry);
     let waiting: Vec<_> = (0..10_000).map(|_| state.get_async("a")).collect();
     let one_more = state.get("a").unwrap_err();
     assert_eq!(one_more.kind(), ErrorKind::Retry);

@@ -60,19 +60,25 @@ pub(super) struct Asked<V> {
     reply: Arc<Reply<Answer<V>>>,
     timeout: Duration,
     due: Instant,
-    _place: Place,
+    place: Option<Place>,
 }
 
 impl<V> Asked<V> {
     pub(super) fn new(operator: &Arc<str>, read: Read<V>, timeout: Duration, queue: &Queue) -> Result<Self> {
-        let _place = queue.enter()?;
+        let place = Some(queue.enter()?);
         let due = Instant::now() + timeout;
         let (operator, reply) = (operator.clone(), Reply::new());
-        Ok(Asked { operator, read, values: Vec::new(), reply, timeout, due, _place })
+        Ok(Asked { operator, read, values: Vec::new(), reply, timeout, due, place })
     }
 
     pub(super) fn reply(&self) -> Arc<Reply<Answer<V>>> {
         self.reply.clone()
+    }
+
+    /// Whoever has an answer can ask again at once.
+    fn end(&mut self, answer: Answer<V>) {
+        self.place = None;
+        self.reply.set(answer);
     }
 }
 
@@ -93,15 +99,15 @@ impl<V: Send> Question for Asked<V> {
 
     fn answer(mut self: Box<Self>, outcome: Result<BatchTime>) {
         let values = std::mem::take(&mut self.values);
-        self.reply.set(outcome.map(|batch| AsOf { batch, content: values }));
+        self.end(outcome.map(|batch| AsOf { batch, content: values }));
     }
 
     fn due(&self) -> Instant {
         self.due
     }
 
-    fn expire(self: Box<Self>) {
-        self.reply.set(Err(too_late(&self.operator, self.timeout)));
+    fn expire(mut self: Box<Self>) {
+        self.end(Err(too_late(&self.operator, self.timeout)));
     }
 }
 
