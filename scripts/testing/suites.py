@@ -33,7 +33,10 @@ BUILD_ONLY = ["--no-run", "--message-format=json-render-diagnostics"]
 # For the compiler, as in the Makefile.
 HUGE_PAGES = {"MALLOC_CONF": "thp:always,metadata_thp:always"}
 # These programs wait for servers, processes and timeouts most of the time. They start in this order, so long ones come first.
-WAITING = ("tests/recovery", "tests/cluster", "tests/kafka", "chaos/", "tests/", "example-service/")
+WAITING = (
+    *("tests/recovery", "tests/cluster", "tests/kafka", "upgrade/upgrade_servers", "chaos/", "tests/"),
+    *("objects/tables", "postgres/capture", "conformance/lives", "own-loop/", "example-service/"),
+)
 # These sync many files, and do not test the disk.
 IN_MEMORY = ("conformance/", "ml/", "graph/")
 

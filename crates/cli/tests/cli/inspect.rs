@@ -56,8 +56,9 @@ fn a_live_directory_is_never_taken_for_a_damaged_one() {
     pond.feed("first.txt", &"to be or not to be\n".repeat(2000));
     let oldest = |found: &Value| found["checkpoints"][0]["batch_ms"].as_u64();
     let first = oldest(&application.wait_for(&pond, "checkpoints", |found| found["checkpoints"][2].is_object()));
-    // Continue until checkpoints have been deleted and the log truncated during the inspection.
-    loop {
+    // Continue until checkpoints have been deleted and the log truncated during the inspection. That needs input.
+    for round in 0.. {
+        pond.feed(&format!("{round}.txt"), "to be or not to be\n");
         pond.verify().succeeded();
         let found = pond.inspect();
         assert_eq!(found["healthy"], true, "{found:#}");
