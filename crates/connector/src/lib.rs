@@ -19,7 +19,6 @@ pub mod failpoints;
 pub mod files;
 #[cfg(test)]
 mod formats_tests;
-#[cfg(feature = "http")]
 #[doc(hidden)]
 pub mod http;
 pub mod inspect;

@@ -7,6 +7,8 @@
 #[cfg(feature = "s3")]
 #[doc(hidden)]
 pub mod aws;
+#[cfg(any(feature = "s3", feature = "gcs", feature = "azure"))]
+mod clients;
 mod commits;
 #[cfg(feature = "delta")]
 mod delta;

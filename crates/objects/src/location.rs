@@ -67,17 +67,21 @@ impl Location {
             }
             #[cfg(feature = "gcs")]
             "gs" => {
-                let mut builder = object_store::gcp::GoogleCloudStorageBuilder::new();
-                for (key, value) in crate::settings::GOOGLE.merge(settings, &environment()).map_err(invalid)? {
+                let (clients, settings) = crate::clients::Clients::of(settings).map_err(|error| error.context(url))?;
+                // As without options of our own.
+                let options = clients.options.with_allow_http(true);
+                let mut builder = object_store::gcp::GoogleCloudStorageBuilder::new().with_client_options(options);
+                for (key, value) in crate::settings::GOOGLE.merge(&settings, &environment()).map_err(invalid)? {
                     builder = builder.with_config(key, value);
                 }
                 Arc::new(builder.with_bucket_name(place).build().map_err(invalid)?)
             }
             #[cfg(feature = "azure")]
             "az" | "abfs" | "abfss" => {
-                let builder = object_store::azure::MicrosoftAzureBuilder::new();
+                let (clients, settings) = crate::clients::Clients::of(settings).map_err(|error| error.context(url))?;
+                let builder = object_store::azure::MicrosoftAzureBuilder::new().with_client_options(clients.options);
                 let mut builder = builder.with_url(format!("{scheme}://{place}"));
-                for (key, value) in crate::settings::AZURE.merge(settings, &environment()).map_err(invalid)? {
+                for (key, value) in crate::settings::AZURE.merge(&settings, &environment()).map_err(invalid)? {
                     builder = builder.with_config(key, value);
                 }
                 Arc::new(builder.build().map_err(invalid)?)

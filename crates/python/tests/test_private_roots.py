@@ -3,6 +3,7 @@
 import contextlib
 import http.client
 import http.server
+import json
 import ssl
 import subprocess
 import threading
@@ -101,3 +102,37 @@ app.run()
 def test_an_iceberg_sink_sends_nothing_without_the_right_root(root, secure, start):
     start(WRITER, secure.url, root)
     assert not any(until("a handshake", lambda: secure.handshakes))
+
+
+S3 = {"aws_region": "eu-west-1", "aws_access_key_id": "id", "aws_secret_access_key": "dummy"}
+CLOUDS = {
+    "s3": lambda url: ("s3://shop/in", S3 | {"aws_endpoint": url}),
+    "kinesis": lambda url: ("orders", S3 | {"aws_endpoint": url}),
+    "role": lambda url: ("s3://shop/in", S3 | {"aws_endpoint": url, "aws_role_arn": ROLE, "aws_endpoint_url_sts": url}),
+    "google": lambda url: ("gs://shop/in", {"google_base_url": url, "google_skip_signature": "true"}),
+    "azure": lambda url: ("az://shop/in", {"azure_endpoint": url, "account_name": "shop", "azure_skip_signature": "true"}),
+}
+ROLE = "arn:aws:iam::123456789012:role/reader"
+READER = """
+import json, sys, millpond as mp
+app, (place, settings) = mp.StreamingContext("cloud", directory="pond"), json.loads(sys.argv[1])
+source = mp.FileSource if "://" in place else mp.KinesisSource
+app.source("in", source(place, settings=settings), str).sink("out", mp.FileSink("out"))
+app.run()
+"""
+
+
+@pytest.mark.parametrize("cloud", CLOUDS)
+@pytest.mark.parametrize("root", ["ours.pem", "other.pem"])
+def test_a_cloud_gets_requests_only_with_the_right_root(cloud, root, secure, start, tmp_path):
+    place, settings = CLOUDS[cloud](secure.url)
+    start(READER, json.dumps([place, settings | {"root_certificate": str(tmp_path / root)}]))
+    assert until("a handshake", lambda: secure.handshakes)[0] == (root == "ours.pem")
+
+
+@pytest.mark.parametrize(("file", "error"), [("missing.pem", "cannot read .*missing.pem"), ("ours.key", "has no certificate")])
+def test_a_cloud_refuses_a_file_without_roots(file, error, secure, tmp_path):
+    app, settings = context(tmp_path), S3 | {"aws_endpoint": secure.url, "root_certificate": str(tmp_path / file)}
+    kept(app.source("in", mp.FileSource("s3://shop/in", settings=settings), str))
+    with pytest.raises(mp.Error, match=error), app.start() as running:
+        running.await_termination(20)

@@ -55,7 +55,7 @@ pub(super) fn fetch(login: &Login, now: Duration) -> Result<Token> {
 
 fn agent(login: &Login) -> Result<Agent> {
     let file = login.get("https.ca.location").map(|path| read_file("https.ca.location", path.as_ref())).transpose()?;
-    let roots = Roots::of_pem(file.as_deref().or(login.get("https.ca.pem").map(str::as_bytes)));
+    let roots = Roots(file.or(login.get("https.ca.pem").map(Vec::from)));
     Ok(http::client(&roots).timeout_global(Some(REQUEST_LIMIT)).build().into())
 }
 

@@ -8,6 +8,7 @@ use millpond_connector::{Error, Result};
 use object_store::aws::{AmazonS3Builder, AmazonS3ConfigKey as Key};
 
 use super::{host, login};
+use crate::clients::Clients;
 use crate::settings::{AWS, Environment};
 
 pub(super) type Profile = BTreeMap<String, String>;
@@ -18,6 +19,7 @@ pub(crate) struct Config {
     /// These, and those of the environment.
     pub(super) all: HashMap<Key, String>,
     pub(super) environment: Environment,
+    pub(super) clients: Clients,
     /// The profile that the program names.
     pub(super) own_profile: Option<String>,
     /// Empty if it cannot be read. That is an error only if the login needs it.
@@ -30,8 +32,9 @@ pub(super) fn invalid(error: object_store::Error) -> Error {
 
 impl Config {
     pub(crate) fn new(settings: &[(String, String)], mut environment: Environment) -> Result<Self> {
+        let (clients, settings) = Clients::of(settings)?;
         let (mut profiles, settings): (Vec<_>, Vec<_>) =
-            settings.iter().cloned().partition(|(key, _)| key == "aws_profile");
+            settings.into_iter().partition(|(key, _)| key == "aws_profile");
         let own = HashMap::from_iter(AWS.merge(&settings, &Environment::new()).map_err(invalid)?);
         // A token belongs to its own keys.
         if own.get(&Key::SecretAccessKey).is_some_and(|own| Some(own) != environment.get("AWS_SECRET_ACCESS_KEY")) {
@@ -42,7 +45,7 @@ impl Config {
         }
         let all = HashMap::from_iter(AWS.merge(&settings, &environment).map_err(invalid)?);
         let own_profile = profiles.pop().map(|(_, name)| name);
-        let mut config = Config { own, all, environment, own_profile, profile: Profile::new() };
+        let mut config = Config { own, all, environment, clients, own_profile, profile: Profile::new() };
         config.profile = config.read_profile(config.profile_name()).unwrap_or_default();
         Ok(config)
     }
@@ -105,7 +108,8 @@ impl Config {
     /// Returns a builder with all settings, but with the client's own search for credentials.
     pub(super) fn builder(&self, keeps: impl Fn(&Key) -> bool) -> AmazonS3Builder {
         let settings = self.all.iter().filter(|(key, _)| keeps(key));
-        let builder = settings.fold(AmazonS3Builder::new(), |builder, (key, value)| builder.with_config(*key, value));
+        let builder = AmazonS3Builder::new().with_client_options(self.clients.options.clone());
+        let builder = settings.fold(builder, |builder, (key, value)| builder.with_config(*key, value));
         builder.with_region(self.region().unwrap_or(DEFAULT_REGION))
     }
 

@@ -6,7 +6,6 @@ use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use millpond_connector::BoxError;
-use object_store::ClientConfigKey;
 use object_store::aws::AmazonS3ConfigKey;
 use reqsign_core::crypto::CryptoProvider;
 use reqsign_core::{CommandExecute, CommandOutput, Context, Error, FileRead, HttpSend, Result, StaticEnv};
@@ -23,17 +22,8 @@ const LIMIT_BYTES: usize = 16 << 20;
 
 pub(super) fn client(config: &Config) -> millpond_connector::Result<reqwest::Client> {
     let failed = |error| millpond_connector::Error::configuration("cannot set up TLS or the proxy").with_source(error);
-    let setting = |key| config.all.get(&AmazonS3ConfigKey::Client(key));
-    // A redirect would pass tokens on.
-    let mut builder = reqwest::Client::builder().timeout(REQUEST_LIMIT).redirect(reqwest::redirect::Policy::none());
-    if let Some(url) = setting(ClientConfigKey::ProxyUrl) {
-        let excluded = setting(ClientConfigKey::ProxyExcludes).and_then(|hosts| reqwest::NoProxy::from_string(hosts));
-        builder = builder.proxy(reqwest::Proxy::all(url).map_err(failed)?.no_proxy(excluded));
-    }
-    if let Some(pem) = setting(ClientConfigKey::ProxyCaCertificate) {
-        builder = builder.tls_certs_merge([reqwest::Certificate::from_pem(pem.as_bytes()).map_err(failed)?]);
-    }
-    builder.build().map_err(failed)
+    let builder = config.clients.for_tokens(|key| config.all.get(&AmazonS3ConfigKey::Client(key)));
+    builder.and_then(|builder| builder.timeout(REQUEST_LIMIT).build()).map_err(failed)
 }
 
 pub(super) fn context(config: &Config) -> millpond_connector::Result<Context> {
