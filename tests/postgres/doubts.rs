@@ -96,6 +96,22 @@ fn doubt_bytea_escapes() {
 }
 
 #[test]
+fn doubt_bytes_as_text() {
+    let bytes = std::ffi::CString::from(c"a");
+    assert_eq!(
+        written(Doubt::BYTES_AS_TEXT, "out:v", "CREATE TABLE t (v text, w bytea)", (bytes.clone(), bytes)),
+        r"\x61|\x61"
+    );
+}
+
+#[test]
+fn a_float_that_rounds_a_decimal_is_a_doubt() {
+    let record = (rust_decimal::Decimal::new(123_456_789, 2), rust_decimal::Decimal::new(123_456_789, 2), 1.0 / 3.0);
+    let table = "CREATE TABLE t (v real, w float8, third real)";
+    assert_eq!(written(Doubt::CUT_DECIMAL, "out:v", table, record), "1.2345679e+06|1234567.89|0.33333334");
+}
+
+#[test]
 fn doubt_list_as_bytea() {
     assert_eq!(value(Doubt::LIST_AS_BYTEA, "bytea", json!(["a"])), r"\x5b2261225d");
 }

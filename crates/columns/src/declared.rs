@@ -102,7 +102,9 @@ impl Declared {
         let record = Value::for_columns(record, skipped).map_err(crate::failed)?;
         let mut writer = Writer { out, is_untyped: is_datum(std::any::type_name::<T>()) };
         let outcome = match bare(&record) {
-            Value::Map(_) | Value::Record(..) | Value::List(_) => writer.fields(&self.0, bare(&record)),
+            Value::Map(_) | Value::Record(..) | Value::List(_) => {
+                doubt_variant(&record, Doubts::here).and_then(|()| writer.fields(&self.0, bare(&record)))
+            }
             _ => writer.fields(&self.0, &Value::List(vec![record])),
         };
         outcome.map_err(|error| error.context("a record does not fit the schema of its sink"))
@@ -147,6 +149,16 @@ fn bare<'v, 'a>(value: &'v Value<'a>) -> &'v Value<'a> {
     if let Value::Variant(_, content) = value { bare(content) } else { value.plain() }
 }
 
+/// For a field that gets the [bare] form of a value.
+fn doubt_variant(value: &Value<'_>, place: impl FnOnce() -> Doubts) -> Result<()> {
+    let Value::Variant(name, _) = value else { return Ok(()) };
+    place().raise(
+        Doubt::DROPPED_VARIANT,
+        1,
+        format_args!("the content of variant `{name}` is written without its name"),
+    )
+}
+
 /// Returns the value that a skipped field stands for.
 fn skipped<'v, 'a>(value: &'v Value<'a>) -> Option<&'v Value<'a>> {
     if let Value::Twofold(forms) = value { (forms[0] == Value::Null).then_some(&forms[1]) } else { None }
@@ -183,6 +195,9 @@ impl Writer<'_> {
 
     fn put(&mut self, name: &str, of: &FieldType, whole: &Value<'_>) -> Result<()> {
         let (value, out) = (bare(whole), &mut *self.out);
+        if !matches!(of, FieldType::Json | FieldType::Optional(_)) {
+            doubt_variant(whole, || Doubts::here().part(name))?;
+        }
         let wrong = || unfit(value, &format!("of type {of:?}"));
         let float = || match *value {
             Value::Float32(number) => Ok(number.into()),

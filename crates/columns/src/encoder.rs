@@ -2,6 +2,7 @@
 
 use millpond_values::codec::{self, Codec, Document, Special};
 use millpond_values::doubt::{Doubt, Doubts};
+use millpond_values::json::check_nan;
 use millpond_values::rules::Rules;
 use millpond_values::{Error, ErrorKind, Result};
 use serde::Serialize;
@@ -42,12 +43,13 @@ impl<T: Serialize + DeserializeOwned> Encoder<T> {
         out.clear();
         self.codec.encode_for_columns(record, out)?;
         let structure = self.codec.shape().structure();
+        let search = search(structure, out);
+        check_nan(search.has_nan)?;
         if !codec::is_named(out) {
             // A builder reads such records as documents, whose depth has a limit.
             return if structure.has(Special::Any) { Document::read(out, structure).map(drop) } else { Ok(()) };
         }
         Rules::First.cannot_keep("columns no longer depend on the order of a hash map, or on skipped fields");
-        let search = search(structure, out);
         search.guessed.into_iter().for_each(note_guess);
         let Some(gap) = search.found.into_iter().find(|gap| gap.is_noted) else { return Ok(()) };
         let message = format!(

@@ -1,6 +1,7 @@
-//! Finds the fields that would be null in columns although they are not `None`.
+//! Finds the values that would be null in columns although they are not `None`.
 
 use millpond_values::codec::{self, Body, Document, Fields, Scalar, Structure, Type};
+use millpond_values::json;
 
 /// A field whose value a record does not show.
 pub(crate) struct Gap<'s> {
@@ -17,8 +18,8 @@ pub(crate) fn gaps<'s>(structure: &'s Structure, encoded: &[u8]) -> Vec<Gap<'s>>
 }
 
 pub(crate) fn search<'s>(structure: &'s Structure, encoded: &[u8]) -> Search<'s> {
-    let mut search = Search { structure, found: Vec::new(), guessed: Vec::new() };
-    if codec::is_named(encoded)
+    let mut search = Search { structure, found: Vec::new(), guessed: Vec::new(), has_nan: false };
+    if (codec::is_named(encoded) || structure.has_free_form() && json::may_have_nan(encoded))
         && let Ok(record) = Document::read_with_notes(encoded, structure)
     {
         search.value(structure.root(), &record, None);
@@ -31,12 +32,24 @@ pub(crate) struct Search<'s> {
     pub(crate) found: Vec<Gap<'s>>,
     /// The skipped fields for which a note has a value.
     pub(crate) guessed: Vec<&'s str>,
+    /// JSON text would have `null` for NaN or infinity.
+    pub(crate) has_nan: bool,
+}
+
+fn has_nan(value: &Document<'_>) -> bool {
+    match value.bare() {
+        Document::Scalar(Scalar::F32(number)) => !number.is_finite(),
+        Document::Scalar(Scalar::F64(number)) => !number.is_finite(),
+        Document::List(values) => values.iter().any(has_nan),
+        Document::Map(entries) => entries.iter().any(|(key, value)| has_nan(key) || has_nan(value)),
+        _ => false,
+    }
 }
 
 impl<'s> Search<'s> {
     fn value(&mut self, of: &'s Type, value: &Document<'_>, part: Option<usize>) {
         match (of, value.bare()) {
-            _ if self.structure.is_free_form(of) => {}
+            _ if self.structure.is_free_form(of) => self.has_nan |= has_nan(value),
             (Type::Option(of), _) => self.value(of, value, part),
             (Type::Seq(of), Document::List(values)) => values.iter().for_each(|value| self.value(of, value, part)),
             (Type::Map(of), Document::Map(entries)) => {

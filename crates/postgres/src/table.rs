@@ -100,8 +100,8 @@ pub(crate) struct Column {
     pub(crate) types: Vec<u32>,
     /// The number of decimal places to which a `numeric` or `money` rounds.
     pub(crate) scale: Option<i32>,
-    /// The same for the seconds of a time.
-    pub(crate) time_places: usize,
+    /// The precision of a time in its lower half, and the fields of an interval in the upper one. Without any, all bits are set.
+    pub(crate) modifier: i32,
     /// The program has named it in `optional_columns`.
     pub(crate) is_optional: bool,
 }
@@ -156,8 +156,7 @@ impl Table {
             has_default: row.get(5),
             types: row.get(1),
             scale: row.get("scale"),
-            // An interval has its fields in the upper half. Without a modifier, all bits are set.
-            time_places: usize::from(row.get::<_, i32>("modifier") as u16).min(6),
+            modifier: row.get("modifier"),
             is_optional: options.optional_columns.contains(&row.get(0)),
         };
         let columns = Vec::from_iter(rows.iter().map(column));
@@ -458,7 +457,7 @@ mod tests {
             let [is_generated, is_not_null, has_default, is_optional] = [false; 4];
             let column = Column {
                 scale: None,
-                time_places: 6,
+                modifier: -1,
                 types: Default::default(),
                 name: String::new(),
                 form,

@@ -5,13 +5,14 @@ use std::slice::Iter;
 
 use millpond_connector::Doubt;
 use millpond_connector::doubt::Doubts;
-use millpond_connector::texts::{is_finer, is_rounded};
+use millpond_connector::texts::{is_finer, is_rounded, loses_digits};
 use serde::Deserialize;
 use serde::de::IgnoredAny;
 use tokio_postgres::types::Type;
 
 use crate::rows::note::mark;
 use crate::rows::{NULL, escape};
+use crate::source::interval::seconds_and_nanos;
 use crate::table::Column;
 use Unwritten::{Refused, Stays};
 
@@ -19,6 +20,8 @@ use Unwritten::{Refused, Stays};
 const DIMENSION_LIMIT: usize = 6;
 const SECOND_NS: i128 = 1_000_000_000;
 const DAY_US: i128 = 86_400_000_000;
+/// The bits of days, hours, minutes and seconds among the fields of an interval.
+const INTERVAL_FIELDS: [i32; 4] = [1 << 3, 1 << 10, 1 << 11, 1 << 12];
 
 /// The type of a column, or of the elements of an array.
 #[derive(Clone, Copy, PartialEq)]
@@ -86,6 +89,9 @@ pub(crate) fn write(
     if marks.contains(&mark::MICROSECONDS) && matches!(column.form, Form::Plain | Form::Float(_)) {
         guesses.add(Doubt::DURATION_AS_NUMBER, "no interval, and gets microseconds");
     }
+    if marks.contains(&mark::BYTES) && !is_nested && column.form == Form::Plain {
+        guesses.add(Doubt::BYTES_AS_TEXT, "no bytea, and gets bytes");
+    }
     if marks.contains(&mark::LOSSY) && !column.is_array {
         guesses.add(Doubt::NAN_AS_NULL, "given JSON, which has null for NaN and infinity");
     }
@@ -101,6 +107,7 @@ pub(crate) fn write(
         is_json: column.form == Form::Json && marks.first() == Some(&mark::JSON),
         is_word: marks.first() == Some(&mark::WORD),
         is_nested,
+        has_digits: column.is_array || marks.contains(&mark::DIGITS),
         timedeltas: count(mark::MICROSECONDS),
         deltas: count(mark::DELTA),
         marks: marks.iter(),
@@ -154,6 +161,12 @@ fn has_offset(text: &str) -> bool {
     }
 }
 
+/// Returns whether a text is a date or a time without any zone.
+fn is_local(text: &str) -> bool {
+    let time = text.split_once(':').map_or("", |(_, time)| time.trim_end_matches(['A', 'P', 'M']));
+    text.starts_with(char::is_numeric) && !time.contains(|letter: char| letter.is_alphabetic() || "+-".contains(letter))
+}
+
 /// Returns whether a text has a time of day other than zero.
 fn is_after_midnight(text: &str) -> bool {
     let Some(colon) = text.find(':') else { return false };
@@ -182,6 +195,8 @@ struct Writer<'a> {
     is_json: bool,
     is_word: bool,
     is_nested: bool,
+    /// What has the shape of a text is no float.
+    has_digits: bool,
     /// How many numbers of microseconds are still to come, if the value has any.
     timedeltas: Option<usize>,
     /// The same for pairs of seconds and nanoseconds.
@@ -204,10 +219,14 @@ impl Writer<'_> {
             Form::Json if shape == Shape::Text && (self.is_json || self.is_word && !is_document(text)) => {
                 serde_json::to_string(text).or(Err(Stays))
             }
+            Form::Json if shape == Shape::Text && self.is_word => {
+                self.guesses.add(Doubt::TEXT_AS_DOCUMENT, "JSON, and takes the text of a value as a list or an object");
+                Err(Stays)
+            }
             Form::Bytes => self.bytes(text, shape),
             Form::Interval => {
                 let span = self.interval(text, shape == Shape::List);
-                self.check_seconds(span.as_deref().unwrap_or(text));
+                self.check_interval(span.as_deref().unwrap_or(text));
                 span
             }
             Form::Json if shape == Shape::List && self.column.is_array => {
@@ -230,6 +249,10 @@ impl Writer<'_> {
                 if text.trim_start_matches('-').parse().is_ok_and(|integer| is_rounded(integer, bits)) =>
             {
                 self.guesses.add(Doubt::ROUNDED_INTEGER, "a float, which rounds an integer");
+                Err(Stays)
+            }
+            Form::Float(bits) if self.has_digits && shape == Shape::Text && loses_digits(text, bits) => {
+                self.guesses.add(Doubt::CUT_DECIMAL, "a float, which rounds a decimal");
                 Err(Stays)
             }
             Form::Float(_) | Form::Byte | Form::Json | Form::Plain | Form::Range => Err(Stays),
@@ -268,7 +291,7 @@ impl Writer<'_> {
 
     /// Postgres skips brackets in a date or a time, and guesses what its numbers mean.
     fn moment(&mut self, text: &str) -> Result<String, Unwritten> {
-        if self.timedeltas.or(self.deltas).is_some() {
+        if self.timedeltas.or(self.deltas).is_some() || text.starts_with(r#"{"secs":"#) {
             return Err(Refused("a duration is no date or time. Add it to one, or make the column an interval"));
         }
         if self.column.form == Form::Date {
@@ -301,6 +324,9 @@ impl Writer<'_> {
             self.guesses
                 .add(Doubt::DROPPED_OFFSET, "a time without a zone, so Postgres drops the offsets of its values");
         }
+        if [Type::TIMESTAMPTZ, Type::TIMETZ].iter().any(|of| self.column.types.contains(&of.oid())) && is_local(text) {
+            self.guesses.add(Doubt::ASSUMED_ZONE, "given times without a zone, which get that of the server");
+        }
         if !self.column.types.contains(&Type::DATE.oid()) {
             self.check_seconds(text);
         } else if !has_offset(text) && is_after_midnight(text) {
@@ -314,8 +340,24 @@ impl Writer<'_> {
     }
 
     fn check_seconds(&mut self, time: &str) {
-        if is_finer(time, self.column.time_places) {
+        if is_finer(time, usize::from(self.column.modifier as u16).min(6)) {
             self.guesses.add(Doubt::CUT_TIME, "less precise than its values, and rounds their seconds");
+        }
+    }
+
+    /// An interval such as `hour to minute` drops its finer fields.
+    fn check_interval(&mut self, text: &str) {
+        let of_iso = text.split_once('T').and_then(|(_, time)| seconds_and_nanos(&format!("PT{time}")));
+        let of_iso = of_iso.map(|[seconds, nanos]| hours(i128::from(seconds) * SECOND_NS + i128::from(nanos)));
+        let text = of_iso.as_deref().unwrap_or(text);
+        let (days, clock) = text.rsplit_once(' ').unwrap_or(("", text));
+        let kept =
+            INTERVAL_FIELDS.iter().rposition(|field| self.column.modifier >> 16 & field != 0).map_or(0, |at| at + 1);
+        let mut dropped = [days].into_iter().chain(clock.split(':')).skip(kept);
+        if clock.contains(':') && dropped.any(|field| field.contains(|digit| matches!(digit, '1'..='9'))) {
+            self.guesses.add(Doubt::CUT_TIME, "an interval that drops the smaller units of its values");
+        } else {
+            self.check_seconds(text);
         }
     }
 

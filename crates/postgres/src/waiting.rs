@@ -1,7 +1,7 @@
 //! The rows that wait to be sent. They get their columns only then, because a later row may show what a `None` stands for.
 
 use std::collections::hash_map::Entry;
-use std::collections::{HashMap, HashSet};
+use std::collections::{BTreeSet, HashMap, HashSet};
 
 use millpond_connector::doubt::Doubts;
 use millpond_connector::sink::RecordView;
@@ -30,6 +30,8 @@ pub(crate) struct Waiting {
     known: Part,
     /// The records whose columns were [assumed](Plan::is_assumed), with the columns that their values got.
     assumed: HashMap<Part, Vec<usize>>,
+    /// The columns that the records of an upsert have filled since the start.
+    filled: BTreeSet<String>,
     /// A record that has fitted the table. While it still does, one that does not is at fault itself.
     pub(crate) fitting: Option<Part>,
 }
@@ -118,14 +120,18 @@ impl Waiting {
             if others_fit { Error::configuration(why).of_record() } else { Error::configuration(why) }
         })?;
         self.known = known;
-        for run in runs.iter().filter(|_| options.upsert.is_some()) {
-            run.reset_skipped(&mut plans[numbers[&(&run.names, &run.layout)]].target, columns, options, doubts);
+        if options.upsert.is_some() {
+            self.filled.extend(plans.iter().flat_map(|plan| &plan.target.filled).map(|at| columns[*at].name.clone()));
+            for run in &runs {
+                let target = &mut plans[numbers[&(&run.names, &run.layout)]].target;
+                run.reset_skipped(target, columns, options, doubts);
+                run.doubt_omitted(target, columns, &self.filled, doubts)?;
+            }
         }
         let plan_of = |run: &Run| &plans[numbers[&(&run.names, &run.layout)]];
-        let guessed = runs.iter().filter(|run| plan_of(run).is_assumed).flat_map(|run| &run.rows);
         doubts.raise(
             Doubt::UNTYPED_NONE,
-            guessed.filter(|byte| **byte == b'\n').count() as u64,
+            runs.iter().filter(|run| plan_of(run).is_assumed).map(Run::count).sum(),
             format_args!(
                 "a record has a None that may stand for one column of table {} or for several. Unless it is one, the values \
                  after it get the wrong columns",
@@ -179,20 +185,49 @@ fn removals_first(copies: Vec<Rows>, places_of_key: impl Fn(&Target) -> Option<V
 }
 
 impl Run {
+    fn skipped_fields(&self) -> impl Iterator<Item = &[u8]> {
+        self.layout.split(|letter| *letter == note::layout::SKIPPED).skip(1)
+    }
+
+    fn count(&self) -> u64 {
+        self.rows.iter().filter(|byte| **byte == b'\n').count() as u64
+    }
+
+    /// Raises a doubt for each column that other records have filled, and that keeps its value for these.
+    fn doubt_omitted(
+        &self,
+        target: &Target,
+        columns: &[Column],
+        filled: &BTreeSet<String>,
+        doubts: &Doubts,
+    ) -> Result<()> {
+        let is_kept = |(at, column): &(usize, &Column)| {
+            let is_set =
+                target.is_removal || column.is_optional || target.filled.contains(at) || target.reset.contains(at);
+            !is_set
+                && filled.contains(&column.name)
+                && !self.skipped_fields().any(|name| name == column.name.as_bytes())
+        };
+        columns.iter().enumerate().filter(is_kept).try_for_each(|(_, Column { name, .. })| {
+            let detail = format!("a record lacks column `{name}`, which keeps the value of an earlier one");
+            doubts.part(name).raise(Doubt::OMITTED_COLUMN, self.count(), detail)
+        })
+    }
+
     /// Lets an upsert reset the columns of skipped fields, or else counts that they keep their values.
     fn reset_skipped(&self, target: &mut Target, columns: &[Column], options: &Options, doubts: &Doubts) {
-        let skipped = self.layout.split(|letter| *letter == note::layout::SKIPPED).skip(1);
-        for at in skipped.filter_map(|name| columns.iter().position(|column| column.name.as_bytes() == name)) {
+        for at in
+            self.skipped_fields().filter_map(|name| columns.iter().position(|column| column.name.as_bytes() == name))
+        {
             let (Column { name, is_optional, is_generated, .. }, is_set) =
                 (&columns[at], target.filled.contains(&at) || target.reset.contains(&at));
             match doubts.part(name) {
                 _ if is_set || target.is_removal || *is_optional || *is_generated => {}
                 doubts if options.is_mirror || doubts.prevents(Doubt::SKIPPED_FIELD) => target.reset.push(at),
                 doubts => {
-                    let rows = self.rows.iter().filter(|byte| **byte == b'\n').count() as u64;
                     doubts.note(
                         Doubt::SKIPPED_FIELD,
-                        rows,
+                        self.count(),
                         format_args!("column `{name}` keeps its value, because a record skips its field"),
                     );
                 }
@@ -219,7 +254,10 @@ impl Run {
         // A mirror can leave values out, or have them in another order.
         let values = self.names.iter().filter(|byte| **byte == 0).count();
         let is_whole = self.layout.is_empty() || plan.sources.iter().copied().eq((0..values).map(Source::Value));
-        let is_doubtful = self.marks.iter().any(|mark| matches!(mark.2, note::mark::MICROSECONDS | note::mark::LOSSY));
+        let is_doubtful = self
+            .marks
+            .iter()
+            .any(|mark| matches!(mark.2, note::mark::MICROSECONDS | note::mark::LOSSY | note::mark::BYTES));
         if !has_none && is_whole && !is_doubtful && targets().all(is_plain) {
             out.extend_from_slice(&self.rows);
             return Ok(());

@@ -8,7 +8,7 @@ use std::sync::{Arc, PoisonError, RwLock};
 use millpond::datum::{DEPTH_LIMIT, Reader, Token, Writer};
 use millpond::{Datum, Error, ErrorKind, Result};
 use millpond_connector::doubt::{Doubt, Doubts};
-use millpond_connector::json::check_nan;
+use millpond_connector::json::{check_nan, may_have_nan};
 use millpond_connector::rules::Rules;
 use pyo3::prelude::*;
 use serde::Serialize;
@@ -17,7 +17,7 @@ use serde_json::ser::{Formatter, Serializer};
 use crate::convert::{self, Encoder};
 use crate::function::{failed, raised};
 use crate::gil::attach;
-use crate::{details, doubts};
+use crate::{details, doubts, graph};
 
 /// The name of a record with the JSON that a class has written for itself.
 const OWN_JSON: &str = "json";
@@ -50,6 +50,8 @@ struct Class {
     values: HashMap<String, Vec<u8>>,
     is_int_enum: bool,
     reads_seconds: bool,
+    needs_own_json_in_cell: bool,
+    writes_itself: bool,
     aliases: Option<String>,
 }
 
@@ -148,11 +150,14 @@ impl Publisher {
                     format_args!("{name} would read its microseconds as seconds"),
                 )?;
             }
-            if class.needs_own_json {
+            if class.needs_own_json || class.needs_own_json_in_cell && is_in_cell(&details::without(value), names) {
                 let (doubts, name) = of_class(names);
                 let detail = "cannot read the JSON that the sink writes for it, because it has its own form for fields, tags, \
-                              durations or bytes";
+                              values, durations or bytes";
                 doubts.raise(Doubt::NEEDS_OWN_JSON, 1, format_args!("{name} {detail}"))?;
+            } else if class.writes_itself {
+                let (doubts, name) = of_class(names);
+                doubts.raise(Doubt::IGNORED_SERIALIZER, 1, format_args!("{name} has a tag or a serializer"))?;
             }
         }
         if !has_say {
@@ -179,6 +184,15 @@ impl Publisher {
             let writers = py.import("millpond._publish").and_then(|module| module.getattr(self.writers));
             writers.and_then(call).map_err(|error| failed(py, error, &[]))
         })
+    }
+}
+
+/// Returns whether a row has a record with these names inside one of its cells.
+fn is_in_cell(row: &Datum, names: &str) -> bool {
+    let parts = graph::parts(row);
+    match row.reader().token() {
+        Ok(Token::Tuple(_)) => parts.iter().any(|part| is_in_cell(part, names)),
+        _ => parts.iter().any(|cell| cell.records().any(|other| other == names)),
     }
 }
 
@@ -224,9 +238,10 @@ pub(crate) fn to_json(value: &Datum) -> Result<Vec<u8>> {
     let refused = |error| Error::new(ErrorKind::Program, "cannot encode a record as JSON").with_source(error);
     let mut reader = value.reader();
     let mut tokens = std::iter::from_fn(|| reader.token().ok());
-    // NaN and infinity have one of these bytes.
-    let may_have_nan = value.as_bytes().iter().any(|byte| byte & 0x7f == 0x7f);
-    check_nan(may_have_nan && tokens.any(|token| matches!(token, Token::Float(number) if !number.is_finite())))?;
+    check_nan(
+        may_have_nan(value.as_bytes())
+            && tokens.any(|token| matches!(token, Token::Float(number) if !number.is_finite())),
+    )?;
     if !value.records().any(is_verbatim) {
         return serde_json::to_vec(value).map_err(refused);
     }

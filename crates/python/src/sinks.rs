@@ -37,6 +37,7 @@ pub(crate) fn add(stream: Stream<'_>, node: &Arguments<'_>, is_test: bool) -> Re
     let publisher = Publisher::new(
         match format {
             Format::Csv => "CELLS",
+            Format::Rows { .. } if target == Target::Values => "COLUMNS",
             Format::Rows { .. } => "ROWS",
             _ if sink.flag("own_json")? => "OWN_JSON",
             _ if sink.part("value_format")?.is_some() => "ROWS",

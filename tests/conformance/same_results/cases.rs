@@ -152,6 +152,36 @@ fn doubt_lagging_shuffle() {
 }
 
 #[test]
+fn doubt_shortened_key() {
+    for (cents, edition) in [(150, 1), (151, 2), (150, 2)] {
+        let mut app = Application::new(2, UNLIMITED, |pairs, _| {
+            let prices = pairs.map(|(cents, one)| (rust_decimal::Decimal::new(cents as i64, 2), one));
+            prices.shuffle("prices").map(|(price, one)| (price.scale().into(), one))
+        });
+        if edition == 2 {
+            app.settings = |builder| builder.edition(2);
+        }
+        app.start(0..2);
+        app.write([(cents, 1)]);
+        let tasks = || app.running.values().map(|(running, _)| running);
+        if (cents, edition) == (150, 2) {
+            let failure = || tasks().find_map(|task| task.await_termination_for(Duration::ZERO).err());
+            until("the refusal", || {
+                app.clock.advance(seconds(1));
+                failure().is_some()
+            });
+            assert!(failure().unwrap().to_string().contains("SHORTENED_KEY") && app.output("out").is_empty());
+        } else {
+            assert_eq!(app.await_output("out", 1), [(if cents == 150 { 1 } else { 2 }, 1)]);
+            assert_eq!(
+                tasks().flat_map(|task| task.doubts()).any(|one| one.doubt == Doubt::SHORTENED_KEY),
+                cents == 150
+            );
+        }
+    }
+}
+
+#[test]
 fn what_the_tasks_have_combined_is_merged_after_the_shuffle() {
     let sums: [fn(Pairs<'_>) -> Pairs<'_>; 4] = [
         |pairs| pairs.reduce_by_key(add).clone().shuffle("keys"),

@@ -32,7 +32,9 @@ macro_rules! into_lake {
     }};
 }
 
-fn into_column<T: Record>(way: Way, column: &str, v: T) -> Result<(Vec<RaisedDoubt>, String)> {
+pub(super) use into_lake;
+
+pub(super) fn into_column<T: Record>(way: Way, column: &str, v: T) -> Result<(Vec<RaisedDoubt>, String)> {
     let database = Database::with(&format!("CREATE TABLE t (v {column})"));
     let raised = write(way, PostgresSink::to(database.connection(), "t"), &[One { v }]);
     Ok((raised.inspect_err(|_| assert_eq!(database.rows(), ""))?, database.rows()))

@@ -3,6 +3,7 @@
 //! `table` sends each type through every sink and source. `doubts` has the values that may change on the way, and `schemas` those
 //! that have two forms in a schema.
 
+mod copies;
 mod debezium;
 mod doubts;
 #[path = "../../doubts/harness.rs"]

@@ -12,6 +12,7 @@ use super::{BatchOutputs, BatchRun, DStream, Node, Output, Route};
 use crate::rdd::{Key, Untyped};
 use millpond_connector::cluster::{SHARDS, Shuffle, Shuffled, TaskStorage};
 use millpond_connector::codec::{self, Codec, KeyCodec, Shaped};
+use millpond_connector::doubt::Doubt;
 use millpond_connector::error::{Error, ErrorKind, Result};
 use millpond_connector::rules::Rules;
 use millpond_connector::sink::{IntoSink, Records, Sink};
@@ -197,6 +198,9 @@ impl<V: Serialize + DeserializeOwned> Wire<V> {
         self.write(Some(keys), head, value, out, |bytes| {
             keys.encode(key, bytes)?;
             keys.check_encoded(&bytes[1..])?;
+            if keys.has_shortened(key, &bytes[1..])? {
+                Doubt::SHORTENED_KEY.raise("a decimal in a key loses its trailing zeros")?;
+            }
             Ok(hash::shard_of(hash::key_hash(&bytes[1..]), SHARDS) as u8)
         })
     }

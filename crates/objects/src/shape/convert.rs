@@ -12,7 +12,7 @@ use arrow_schema::{DataType, Field, FieldRef};
 use chrono::{DateTime, NaiveDateTime, NaiveTime, Utc};
 use millpond_connector::doubt::Doubts;
 use millpond_connector::remedy::LOCAL_TIMESTAMP;
-use millpond_connector::texts::{has_short_year, is_finer};
+use millpond_connector::texts::{LIKE_SECONDS, has_short_year, is_finer};
 use millpond_connector::{Doubt, Error, ErrorKind, Result};
 use uuid::Uuid;
 
@@ -22,9 +22,6 @@ use super::{UUID, failed};
 /// The times that have a date, which a partition needs.
 const DATES_MS: std::ops::RangeInclusive<i64> =
     DateTime::<Utc>::MIN_UTC.timestamp_millis()..=DateTime::<Utc>::MAX_UTC.timestamp_millis();
-
-/// As seconds these are the years 2001 to 2096, and as milliseconds five weeks of 1970.
-const LIKE_SECONDS: std::ops::Range<i64> = 1_000_000_000..4_000_000_000;
 
 /// Returns the field in which values of `own` are collected until they are converted for `to`.
 pub(super) fn collected(own: &FieldRef, to: &FieldRef) -> FieldRef {

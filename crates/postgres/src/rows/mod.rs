@@ -244,6 +244,12 @@ impl Column<'_> {
     }
 }
 
+#[inline]
+fn is_long_number(text: &str) -> bool {
+    text.len() > f32::DIGITS as usize
+        && text.bytes().all(|byte| matches!(byte, b'0'..=b'9' | b'.' | b'-' | b'+' | b'e' | b'E'))
+}
+
 fn float_mark(number: f64) -> Option<u8> {
     match number {
         f64::INFINITY => Some(mark::INFINITY),
@@ -257,13 +263,17 @@ impl Visit for Column<'_> {
         self.row.mark(match scalar {
             Scalar::Text(_) if self.row.is_list => return Ok(()),
             Scalar::Text(_) => self.row.text_mark(about.of),
+            Scalar::Bytes(_) => Some(mark::BYTES),
             Scalar::F32(number) => float_mark(number.into()),
             Scalar::F64(number) => float_mark(number),
             _ => (about.kind == Kind::Microseconds).then_some(mark::MICROSECONDS),
         });
         match scalar {
             Scalar::Null => self.null(about),
-            Scalar::Text(text) => escape(text, self.row.column(self.name))?,
+            Scalar::Text(text) => {
+                self.row.mark(is_long_number(text).then_some(mark::DIGITS));
+                escape(text, self.row.column(self.name))?
+            }
             Scalar::Bytes(bytes) => escape(&hex(bytes), self.row.column(self.name))?,
             _ => scalar.write_text(self.row.column(self.name)),
         }

@@ -8,7 +8,7 @@ use millpond_connector::codec::{self, Body, Fields, Shape};
 use millpond_connector::doubt::Doubts;
 use millpond_connector::json::Documents;
 use millpond_connector::rules::Rules;
-use millpond_connector::texts::check_rounding;
+use millpond_connector::texts::{check_digits, check_rounding, is_too_fine};
 use serde::de::value::{MapAccessDeserializer, SeqDeserializer};
 use serde::de::{DeserializeOwned, DeserializeSeed, Error as _, IgnoredAny, IntoDeserializer, MapAccess, Visitor};
 use serde::{Deserializer, forward_to_deserialize_any};
@@ -184,11 +184,14 @@ impl<'a> Field<'a> {
 
 /// Divides an array or a multirange into its elements.
 #[doc(hidden)]
-pub fn elements_of(type_id: u32, text: &str) -> Option<Vec<Option<String>>> {
+pub fn elements_of(doubts: &Doubts, name: &str, type_id: u32, text: &str) -> Option<Vec<Option<String>>> {
     let has_boxes = type_id == Type::BOX_ARRAY.oid() && Rules::of_batch() >= Rules::Second;
-    Field { name: "", type_id, value: Value::Text(text) }
-        .ranges()
-        .or_else(|| elements(text, if has_boxes { ';' } else { ',' }))
+    let ranges = Field { name, type_id, value: Value::Text(text) }.ranges();
+    let elements = ranges.or_else(|| elements(text, if has_boxes { ';' } else { ',' }))?;
+    if text.starts_with('[') {
+        doubts.part(name).note(Doubt::ARRAY_BOUNDS, 1, format_args!("an array in column {name} does not begin at 1"));
+    }
+    Some(elements)
 }
 
 /// Divides an array such as `{1,NULL,"a b"}` into its elements. Inner arrays stay as they are.
@@ -246,6 +249,8 @@ macro_rules! numbers {
             let number = digits.parse::<$type>().map_err(invalid)?;
             $(if self.0.is(&[Type::INT4, Type::INT8]) {
                 check_rounding(digits.parse().ok(), $type::MANTISSA_DIGITS).map_err(Error::custom)?;
+            } else if self.0.is(&[Type::NUMERIC]) && number.is_finite() {
+                check_digits(digits, $type::MANTISSA_DIGITS).map_err(Error::custom)?;
             }
             if number.$overflows() && digits.contains(char::is_numeric) && Rules::of_batch() >= Rules::Second {
                 return Err(Error::custom(concat!("it is too large for ", stringify!($type), ". Read it into a String")));
@@ -288,7 +293,11 @@ impl<'de> Deserializer<'de> for Reader<'_> {
     }
 
     fn deserialize_str<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value> {
-        visitor.visit_str(&self.0.string()?)
+        let text = self.0.string()?;
+        if self.0.is(&[Type::NUMERIC]) && is_too_fine(&text, &visitor) {
+            Doubt::CUT_DECIMAL.raise("a `Decimal` has only 28 digits").map_err(Error::custom)?;
+        }
+        visitor.visit_str(&text)
     }
 
     fn deserialize_string<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value> {
@@ -319,7 +328,8 @@ impl<'de> Deserializer<'de> for Reader<'_> {
         if self.0.is_json() || text.ends_with(']') {
             return json!(self.deserialize_seq(visitor));
         }
-        let elements = elements_of(self.0.type_id, text).ok_or_else(|| Error::custom("it is not an array"))?;
+        let elements = elements_of(&Doubts::here(), self.0.name, self.0.type_id, text)
+            .ok_or_else(|| Error::custom("it is not an array"))?;
         let is_nested = text.ends_with("}}");
         let type_id = match Type::from_oid(self.0.type_id).as_ref().map(Type::kind) {
             Some(Kind::Array(element)) if !is_nested => element.oid(),
@@ -409,6 +419,12 @@ mod tests {
         assert_eq!(read::<Vec<String>>(&Type::TEXT_ARRAY, "{[1,3)}").unwrap(), ["[1", "3)"]);
         let of_own_type = Field { name: "v", type_id: 70_000, value: Value::Text("{(a,b}") };
         assert_eq!(value::<Vec<String>>(of_own_type).unwrap(), ["(a", "b"]);
+    }
+
+    #[test]
+    fn an_array_that_does_not_begin_at_one_is_a_doubt() {
+        let doubts = |text| Doubts::here().watch(|| Ok(read::<Vec<i32>>(&Type::INT4_ARRAY, text))).1.len();
+        assert_eq!(["{7,8}", "[0:1]={7,8}"].map(doubts), [0, 1]);
     }
 
     #[test]

@@ -11,7 +11,7 @@ from collections.abc import Callable, Iterable, Iterator, Mapping
 from decimal import Decimal
 from typing import Annotated, Any
 
-from millpond import _codec, _times, _types
+from millpond import _codec, _doubts, _times, _types
 
 # A double keeps 15 digits.
 _MAY_BE_ROUNDED = re.compile(r"[\d.]{17}|\d{16}|[eE]-0*[1-9]\d\d")
@@ -77,7 +77,7 @@ def parser_of_text(annotation: Any, module: str | None = None) -> Callable[[str]
         if rounds and _MAY_BE_ROUNDED.search(text):
             text = rewritten(text, _exact_decimal)
         if renamed and any(name in text for name in renamed):
-            text = rewritten(text, _encoded_names)
+            text = rewritten(text, functools.partial(with_aliases, aliases=_renamed))
         try:
             return read(text)
         except library.ValidationError:
@@ -85,13 +85,35 @@ def parser_of_text(annotation: Any, module: str | None = None) -> Callable[[str]
                 raise
         return read(by_value)
 
-    def parse_times(text: str) -> Any:
+    has_times, has_members = any(map(_times.is_time, parts)), any(map(hides_numbers, parts))
+
+    def parse_checked(text: str) -> Any:
         made = parse(text)
-        if _times.FINER.search(text):
-            rewritten(text, _times.checked)
+        if has_members or _times.FINER.search(text):
+            check(loads(text), annotation)
         return made
 
-    return parse_times if any(map(_times.is_time, parts)) else parse
+    return parse_checked if has_times or has_members else parse
+
+
+def hides_numbers(cls: Any) -> bool:
+    """Returns whether a class is an `Enum` with numbers, of which sinks write the names."""
+    is_plain = isinstance(cls, enum.EnumMeta) and not issubclass(cls, int | enum.Flag)
+    return is_plain and any(type(one.value) is int for one in list[Any](cls))
+
+
+def check(document: Any, annotation: Any) -> None:
+    """Raises the doubts about what a library makes of a document."""
+
+    def checked(value: Any, wanted: list[Any]) -> Any:
+        if type(value) is str and str not in wanted and any(map(_times.is_time, wanted)) and _times.FINER.search(value):
+            _times.doubt()
+        for cls in filter(hides_numbers, wanted if type(value) is int and int not in wanted else ()):
+            if any(one.value == value for one in cls):
+                _doubts.raise_("enum_in_other_form", f"a sink would not write {cls.__name__} as it was read", cls.__name__)
+        return value
+
+    with_changes(document, [annotation], checked)
 
 
 def _renamed(cls: Any) -> dict[str, str]:
@@ -99,12 +121,23 @@ def _renamed(cls: Any) -> dict[str, str]:
     return {name: other for name, other in zip(fields, encoded, strict=True) if name not in encoded}
 
 
-def _encoded_names(value: Any, wanted: list[Any]) -> Any:
-    """Sinks write the names of fields. msgspec would ignore those that a class renames, and take their defaults."""
+def aliases_of(cls: Any) -> dict[str, str]:
+    """Like `_renamed`, also for pydantic. A class that reads the names, or whose validator may, has none."""
+    config = getattr(cls, "model_config", None) or getattr(cls, "__pydantic_config__", None) or {}
+    hooks = getattr(getattr(cls, "__pydantic_decorators__", None), "model_validators", {}).values()
+    if config.get("populate_by_name") or config.get("validate_by_name") or any(one.info.mode != "after" for one in hooks):
+        return {}
+    given = {name: field.validation_alias or name for name, field in _codec.pydantic_fields(cls).items()}
+    return {name: one for name, one in given.items() if isinstance(one, str) and name not in given.values()} | _renamed(cls)
+
+
+def with_aliases(value: Any, wanted: list[Any], aliases: Callable[[Any], dict[str, str]] = aliases_of) -> Any:
+    """Sinks write the names of fields. A library would ignore those that a class renames, and take their defaults."""
     if type(value) is not dict:
         return value
-    known = {name for cls in wanted for name in getattr(cls, "__struct_encode_fields__", ())}
-    names = {name: other for cls in wanted for name, other in _renamed(cls).items() if other not in value and name not in known}
+    found = [(cls, aliases(cls)) for cls in (typing.get_origin(one) or one for one in wanted) if isinstance(cls, type)]
+    known = {renamed.get(name, name) for cls, renamed in found for name in _codec.fields_of(cls) or ()}
+    names = {name: other for _, renamed in found for name, other in renamed.items() if other not in value and name not in known}
     return {names.get(name, name): one for name, one in value.items()}
 
 

@@ -21,9 +21,11 @@ def check_integer(integer: int | Decimal, made: float) -> None:
         _doubts.raise_("rounded_integer", "a field is a float, which rounds an integer")
 
 
-def as_float(number: float) -> float:
+def as_float(number: float | Decimal) -> float:
     if type(number) is int:
         check_integer(number, float(number))
+    elif type(number) is Decimal and number.is_finite() and is_rounded(number):
+        _doubts.raise_("cut_decimal", "a field is a float, which rounds a decimal")
     return float(number)
 
 

@@ -14,7 +14,7 @@ from decimal import Decimal
 from typing import Any
 from uuid import UUID
 
-from millpond import _codec, _doubts, _libraries, _loss, _millpond, _parse, _rows, _typed, _types
+from millpond import _codec, _doubts, _libraries, _loss, _millpond, _parse, _releases, _rows, _typed, _types
 from millpond.errors import _Document
 
 Cell = tuple[str, int, str | None]
@@ -64,10 +64,10 @@ _OF_TEXT: dict[type, _parse.Parse] = {
 }
 
 
-def _array(type_id: int, element: _parse.Parse, text: str) -> list[Any]:
-    if (parts := _millpond.postgres_elements(type_id, text)) is None:
+def _array(column: str, type_id: int, element: _parse.Parse, text: str) -> list[Any]:
+    if (parts := _millpond.postgres_elements(column, type_id, text)) is None:
         raise ValueError("it is not an array")
-    parse = functools.partial(_array, type_id, element) if text.endswith("}}") else element
+    parse = functools.partial(_array, column, type_id, element) if text.endswith("}}") else element
     return [None if part is None else parse(part) for part in parts]
 
 
@@ -83,6 +83,8 @@ class _Column:
         classes = _libraries.reachable(annotation, [])
         self._number: Any = _finite if Decimal not in classes else Decimal if library else _libraries.Number
         self._guesses_floats = Decimal not in classes and float not in classes
+        self._annotation, self._has_members = annotation, any(map(_libraries.hides_numbers, classes))
+        self._has_aliases = any(map(_libraries.aliases_of, classes))
 
     def read(self, cell: Cell, is_key: bool = False) -> Any:
         name, type_id, text = cell
@@ -90,8 +92,14 @@ class _Column:
             if is_key and text is not None and self._number is _finite and self._wanted is Any and type_id in _IDS[_Document]:
                 return self._values.parse(json.loads(text, parse_float=_exact))
             value = None if text is None else self._plain(name, type_id, text)
+            if is_key or not self._library:
+                return self._values.parse(value)
+            if self._has_members:
+                _libraries.check(value, self._annotation)
+            if self._has_aliases and _millpond.rules_of_batch() >= _releases.THIRD:
+                value = _libraries.with_changes(value, [self._annotation], _libraries.with_aliases)
             # A library checks the whole row, after the validators of the class.
-            return value if self._library and not is_key else self._values.parse(value)
+            return value
         except (TypeError, ValueError) as error:
             raise ValueError(f"column {name}: {str(error).replace('the record', 'the value', 1)}") from error
 
@@ -107,7 +115,7 @@ class _Column:
         if type_id in _BITS and self._wanted in (int, float, Decimal):
             text = re.sub("[01]+", lambda bits: str(int(bits[0], 2)), text)
         if is_array:
-            return _array(type_id, functools.partial(self._scalar, column, str if self._wanted is str else cls), text)
+            return _array(column, type_id, functools.partial(self._scalar, column, str if self._wanted is str else cls), text)
         return self._scalar(column, cls, text)
 
     def _document(self, column: str, text: str) -> Any:
@@ -124,11 +132,11 @@ class _Column:
         if cls is int and self._wanted is timedelta and not self._library:
             _doubts.raise_("column_as_duration", f"column {column} counts as microseconds of a timedelta", column)
             return timedelta(microseconds=value)
-        if cls is int and self._wanted is float and self._library:
-            _loss.as_float(value)
         if cls is Decimal and self._wanted is float and value.is_finite():
             _finite(text)
-        if cls is _Document and self._wanted is Any and type(value) in _AMBIGUOUS:
+        if cls in (int, Decimal) and self._wanted is float and self._library:
+            _loss.as_float(value)
+        if cls is _Document and type(value) in _AMBIGUOUS:
             _doubts.raise_("ambiguous_json_column", f"column {column} has {_AMBIGUOUS[type(value)]}", column)
         return value
 

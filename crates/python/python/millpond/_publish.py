@@ -7,10 +7,11 @@ import sys
 import typing
 from collections.abc import Callable, Mapping
 from datetime import timedelta
-from typing import Any, NamedTuple
+from typing import Any, Literal, NamedTuple
 
 from millpond import _codec, _details, _libraries, _millpond, _types
 
+_SERIALIZERS = ("PlainSerializer", "WrapSerializer", "EncodedStr", "EncodedBytes")
 LEFT_OUT: contextvars.ContextVar[list[Any]] = contextvars.ContextVar("left_out")
 """Collects the values of excluded fields, if it is set."""
 
@@ -75,9 +76,34 @@ def _reads_other_forms(cls: type) -> bool:
     config = getattr(cls, "__struct_config__", None)
     if getattr(config, "array_like", False) or getattr(cls, "__pydantic_root_model__", False):
         return True
-    has_tag = getattr(config, "tag", None) is not None
     has_aliases = any(field.validation_alias not in (None, name) for name, field in _codec.pydantic_fields(cls).items())
-    return has_tag or has_aliases or any(part in (timedelta, bytes) for part in _libraries.reachable(cls, []))
+    return has_aliases or _has_own_forms(cls) or _writes_itself(cls, "json")
+
+
+def _writes_itself(cls: Any, mode: Literal["json", "python"]) -> bool:
+    """Returns whether a class has a tag, or a serializer for this mode of pydantic."""
+    if getattr(getattr(cls, "__struct_config__", None), "tag", None) is not None:
+        return True
+    if (decorators := getattr(cls, "__pydantic_decorators__", None)) is None:
+        return False
+    marks = [one for field in _codec.pydantic_fields(cls).values() for one in _marks(field.rebuild_annotation())]
+    found = [one for one in marks if type(one).__name__ in _SERIALIZERS]
+    found += [one.info for one in (*decorators.field_serializers.values(), *decorators.model_serializers.values())]
+    return any(mode == "json" or not getattr(one, "when_used", "always").startswith("json") for one in found)
+
+
+def _marks(annotation: Any) -> list[Any]:
+    """Returns what `Annotated` adds to an annotation and to its arguments."""
+    return [*getattr(annotation, "__metadata__", ()), *(mark for one in typing.get_args(annotation) for mark in _marks(one))]
+
+
+def _has_own_forms(annotation: Any) -> bool:
+    return any(part in (timedelta, bytes) for part in _libraries.reachable(annotation, []))
+
+
+def _is_json_object(annotation: Any) -> bool:
+    cls = typing.get_origin(annotation) or annotation
+    return _types.is_record(cls) or (isinstance(cls, type) and issubclass(cls, Mapping))
 
 
 class Class(NamedTuple):
@@ -91,14 +117,20 @@ class Class(NamedTuple):
     is_int_enum: bool = False
     reads_seconds: bool = False
     """It has a duration, and would take the number that the sink writes for seconds."""
+    needs_own_json_in_cell: bool = False
+    """The same as `needs_own_json`, if it is a part of a row, and not the row."""
+    writes_itself: bool = False
+    """It has a tag or a serializer, which a sink of rows ignores."""
     aliases: str | None = None
     """The names under which its fields are read, if they differ."""
 
 
 class _Writers:
-    def __init__(self, *libraries: str, excludes: bool = True, is_json: bool = False, is_csv: bool = False) -> None:
+    def __init__(
+        self, *libraries: str, excludes: bool = True, form: Literal["json", "csv", "postgres", "typed"] | None = None
+    ) -> None:
         """The classes of `libraries` write their own JSON."""
-        self._libraries, self._excludes, self._is_json, self._is_csv = libraries, excludes, is_json, is_csv
+        self._libraries, self._excludes, self._form = libraries, excludes, form
         self._special = functools.lru_cache(maxsize=1024)(self._find)
 
     def __getitem__(self, cls: type) -> _codec.Encoder:
@@ -121,9 +153,21 @@ class _Writers:
         has_own_json = bool(_libraries.library_of(cls)) and _codec.registered_decoder(cls) is None
         renamed = {name: field.alias for name, field in _codec.pydantic_fields(cls).items()} | _libraries._renamed(cls)
         aliases = "\0".join(renamed.get(name) or name for name in fields) if any(renamed.values()) else None
-        needs_own_json = self._is_json and has_own_json and _reads_other_forms(cls)
-        reads_seconds = self._is_csv and has_own_json and timedelta in _libraries.reachable(cls, [])
-        return Class(self._special(cls) is not None, needs_own_json, reads_seconds=reads_seconds, aliases=aliases)
+        found = Class(self._special(cls) is not None, False, aliases=aliases)
+        if not has_own_json or self._form is None:
+            return found
+        if self._form == "json":
+            return found._replace(needs_own_json=_reads_other_forms(cls))
+        found = found._replace(writes_itself=_writes_itself(cls, "python"))
+        if self._form == "typed":
+            return found
+        parts = _libraries.reachable(cls, [])
+        objects = (one for one in parts[1:] if _is_json_object(one) and not _libraries.library_of(one))
+        return found._replace(
+            needs_own_json=any(map(_has_own_forms, objects)),
+            needs_own_json_in_cell=bool(_libraries._renamed(cls)) or _reads_other_forms(cls),
+            reads_seconds=self._form == "csv" and timedelta in parts,
+        )
 
     def _find(self, cls: type) -> _codec.Encoder | None:
         if (fields := _codec.fields_of(cls)) is None:
@@ -141,9 +185,10 @@ class _Writers:
         return None
 
 
-ROWS = _Writers()
-CELLS = _Writers(is_csv=True)
-FIELDS = _Writers(is_json=True)
+ROWS = _Writers(form="typed")
+COLUMNS = _Writers(form="postgres")
+CELLS = _Writers(form="csv")
+FIELDS = _Writers(form="json")
 OWN_JSON = _Writers("pydantic", "msgspec")
 FED = _Writers("msgspec", excludes=False)
 """For the input of tests."""

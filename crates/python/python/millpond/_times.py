@@ -19,10 +19,3 @@ def is_time(annotation: Any) -> bool:
     if getattr(annotation, "__module__", None) == "pydantic.types":
         return getattr(annotation, "__name__", "").endswith("Datetime")
     return annotation in (datetime, time, timedelta)
-
-
-def checked(value: Any, wanted: list[Any]) -> Any:
-    """Returns a part of a document, and raises the doubt if that is a text which becomes a coarser time."""
-    if type(value) is str and str not in wanted and any(map(is_time, wanted)) and FINER.search(value):
-        doubt()
-    return value

@@ -27,15 +27,21 @@ _FOR_KEYS = "This is its key, whose type you pass to records() or debezium() on 
 
 
 def _unrounded(value: Any, wanted: list[Any]) -> Any:
-    if type(value) is int and float in wanted and int not in wanted:
+    if type(value) in (int, Decimal) and float in wanted and type(value) not in wanted:
         _loss.as_float(value)
+    return value
+
+
+def _without_unit(value: Any, wanted: list[Any]) -> Any:
+    if type(value) is int and value != 0 and timedelta in wanted and int not in wanted:
+        _doubts.raise_("number_as_duration", "a class reads a number as seconds, but sinks write microseconds")
     return value
 
 
 # By an annotation and the type of a value.
 _CONVERSIONS: dict[Any, dict[type, Parse]] = {
     str: {Decimal: str, UUID: str, datetime: datetime.isoformat, date: date.isoformat, time: time.isoformat, bytes: bytes.decode},
-    float: {Decimal: float, int: _loss.as_float},
+    float: {Decimal: _loss.as_float, int: _loss.as_float},
     int: {Decimal: lambda number: int(number) if number == int(number) else number},
 }
 
@@ -190,6 +196,8 @@ class Values(_parse.Parser):
         parts = (part for one in _libraries.reachable(annotation, []) for part in _libraries._parts(one, None))
         has_unions = any(sum(map(_types.is_record, _libraries._alternatives([part]))) > 1 for part in (annotation, *parts))
         self.needs_names |= has_unions
+        classes = _libraries.reachable(annotation, [])
+        has_members, has_aliases = (any(map(test, classes)) for test in (_libraries.hides_numbers, _libraries.aliases_of))
 
         def by_name(value: Any, wanted: list[Any]) -> Any:
             """The library would choose by the fields, but it keeps an object of a class."""
@@ -202,13 +210,17 @@ class Values(_parse.Parser):
         def parse(value: Any) -> Any:
             if has_unions and _millpond.rules_of_batch() >= _releases.THIRD:
                 value = _libraries.with_changes(value, [annotation], by_name)
+            if has_aliases and _millpond.rules_of_batch() >= _releases.THIRD:
+                value = _libraries.with_changes(value, [annotation], _libraries.with_aliases)
+            if timedelta in classes:
+                _libraries.with_changes(value, [annotation], _without_unit)
             try:
                 is_long = _LONG.search(_libraries.dumps(value))
             except TypeError:
                 _libraries.with_changes(value, [annotation], _unrounded)
                 made = convert(_libraries.with_changes(value, [annotation], _libraries._enum_value))
-                if _times.FINER.search(repr(value)):
-                    _libraries.with_changes(value, [annotation], _times.checked)
+                if has_members or _times.FINER.search(repr(value)):
+                    _libraries.check(value, annotation)
                 return made
             return of_json(_libraries.with_changes(value, [annotation], _unrounded) if is_long else value)
 

@@ -3,11 +3,11 @@
 use std::borrow::Cow;
 
 use serde::de::value::{MapAccessDeserializer, SeqDeserializer, StrDeserializer};
-use serde::de::{DeserializeSeed, Deserializer, Expected, IntoDeserializer, MapAccess, Visitor};
+use serde::de::{DeserializeSeed, Deserializer, IntoDeserializer, MapAccess, Visitor};
 use serde::forward_to_deserialize_any;
 
 use super::{Mismatch, Outcome, Time, Value};
-use crate::texts::{check_rounding, fits_fixed_point};
+use crate::texts::{check_digits, check_rounding, is_too_fine};
 
 macro_rules! forward {
     ($to:ident: $($method:ident)*) => {$(
@@ -39,7 +39,10 @@ impl Value<'_> {
     #[inline]
     fn visit_float<'de, V: Visitor<'de>>(&self, bits: u32, visitor: V) -> Outcome<V::Value> {
         match self {
-            Value::Decimal(digits) => visitor.visit_f64(digits.parse().map_err(Mismatch::new)?),
+            Value::Decimal(digits) => {
+                check_digits(digits, bits).map_err(Mismatch::new)?;
+                visitor.visit_f64(digits.parse().map_err(Mismatch::new)?)
+            }
             Value::Int(number) => {
                 check_rounding(Some(*number), bits).map_err(Mismatch::new).and_then(|()| visit_int(*number, visitor))
             }
@@ -62,7 +65,7 @@ Value::Duration(ns) => Value::List([ns.div_euclid(Time::SECOND.into()), ns.rem_e
             Value::Text(text) | Value::Formatted(text) => visitor.visit_str(text),
             // `Vec<u8>` and `serde_json::Value` take no bytes.
             Value::Bytes(bytes) => SeqDeserializer::new(bytes.iter().copied()).deserialize_any(visitor),
-            Value::Decimal(digits) if !fits_fixed_point(digits) && may_round(&visitor) => {
+            Value::Decimal(digits) if is_too_fine(digits, &visitor) => {
                 Err(self.is_no("the 28 digits of a `Decimal`. Use a wider type or a `String`, outside of flattened fields and untagged enums"))
             }
             Value::Decimal(_) | Value::Uuid(_) | Value::Time(_) => {
@@ -142,13 +145,6 @@ Value::Duration(ns) => Value::List([ns.div_euclid(Time::SECOND.into()), ns.rem_e
     forward!(deserialize_map: deserialize_seq);
     forward!(deserialize_bytes: deserialize_byte_buf deserialize_str deserialize_string);
     forward_to_deserialize_any!(bool char unit_struct tuple_struct identifier);
-}
-
-/// Recognizes `rust_decimal`, and the buffer of serde, which may pass the digits on to it.
-#[cold]
-fn may_round(expected: &dyn Expected) -> bool {
-    let expected = expected.to_string();
-    expected.contains("fixed-point") || expected == "any value"
 }
 
 impl IntoDeserializer<'_, Mismatch> for &Value<'_> {

@@ -4,6 +4,7 @@ use chrono::{DateTime, NaiveDate, NaiveDateTime, NaiveTime};
 
 use super::{Mismatch, Outcome, Value};
 use crate::Doubt;
+use crate::texts::LIKE_SECONDS;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum TimeKind {
@@ -76,7 +77,12 @@ impl Time {
             }
             return Ok(Time { kind, count: Time::units(ns, unit_ns)?, unit_ns });
         }
-        if let Some(count) = value.int() {
+        if let Some(count) = value.int::<i128>() {
+            let ms = count.saturating_mul(unit_ns.into()) / i128::from(Time::MILLISECOND);
+            let is_early = |number: i128| i64::try_from(number).is_ok_and(|number| LIKE_SECONDS.contains(&number));
+            if matches!(kind, TimeKind::Local | TimeKind::Instant) && unit_ns > 1 && (is_early(count) || is_early(ms)) {
+                Doubt::SECONDS_AS_TIMESTAMP.raise("a number becomes a time in 1970").map_err(Mismatch::new)?;
+            }
             return Ok(Time { kind, count, unit_ns });
         }
         let text = value.text().unwrap_or_default();

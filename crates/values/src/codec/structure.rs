@@ -210,6 +210,12 @@ impl Structure {
         self.specials.contains(&Some(special))
     }
 
+    /// Returns whether the type has an enum with data, a recursive struct, or any value.
+    #[doc(hidden)]
+    pub fn has_free_form(&self) -> bool {
+        self.free_form.contains(&true) || self.is_open()
+    }
+
     /// Returns whether the type has parts that the structure does not show.
     pub fn is_open(&self) -> bool {
         self.has(Special::Any) || self.has(Special::Unknown)

@@ -238,6 +238,17 @@ impl KeyCodec {
             || structure.special(structure.root()) == Some(Special::Datum) && super::take(&mut key).is_some_and(has_one)
     }
 
+    /// Returns whether a decimal has another spelling in a key than in its encoding.
+    #[doc(hidden)]
+    #[inline]
+    pub fn has_shortened<K: Serialize + ?Sized>(&self, key: &K, encoded: &[u8]) -> Result<bool> {
+        if self.is_bincode || !self.has_decimal(encoded) {
+            return Ok(false);
+        }
+        let mut exact = Vec::new();
+        self.with_exact_decimals().encode_any(&key, &mut exact).map(|()| exact != encoded)
+    }
+
     /// Returns the shape of the keys.
     pub fn shape(&self) -> &'static Shape {
         self.of.shape

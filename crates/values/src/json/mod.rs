@@ -14,6 +14,6 @@ pub use numbers::report_doubles;
 pub use read::from_slice;
 pub use write::to_vec;
 #[doc(hidden)]
-pub use write::{Written, check_nan};
+pub use write::{Written, check_nan, may_have_nan};
 #[doc(hidden)]
 pub use {documents::Documents, watch::Failure};

@@ -111,6 +111,9 @@ doubts! {
     CHANGED_KEY_FUNCTION "changed_key_function": Shown,
         "Another version continues `per_task` state, and may compute other keys for its shuffle.",
         both: "If it does, go back to the former keys.";
+    SHORTENED_KEY "shortened_key": Stops,
+        "A shuffle turns the decimal 1.50 in a key into 1.5. A sink that has the key as a text would get a second row after a rescale.",
+        both: "Remove the trailing zeros before the shuffle, or make the key a text or an integer.";
     OLD_DECIMAL_KEYS "old_decimal_keys": Shown,
         "State of the second release keeps the decimals 10 and 10.0 as two keys.",
         both: "Give all keys the same scale, or begin again under a new name.";

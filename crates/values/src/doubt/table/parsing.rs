@@ -8,7 +8,7 @@ doubts! {
         "A class in a union drops fields or digits that a `dict` after it would keep.",
         python: "Add them to the class, or put the dict first in the union.";
     NUMBER_AS_DURATION "number_as_duration": Stops,
-        "A number for a `timedelta` counts as microseconds, which is what sinks write.",
+        "A number for a `timedelta` counts as microseconds, which is what sinks write. From a schema, pydantic and msgspec count it as seconds.",
         python: "For another unit, annotate it as `int`.";
     ENUM_IN_OTHER_FORM "enum_in_other_form": Stops,
         "A member of an `Enum` is read from a number although sinks write its name, or from a name that is the value of another member.",

@@ -27,7 +27,10 @@ doubts! {
         python: "Pass `every_batch=True`.";
     NEEDS_OWN_JSON "needs_own_json": Stops,
         "A class of pydantic or msgspec cannot read the JSON that a sink writes for it.",
-        python: "Pass `own_json=True` to the sink.";
+        python: "Pass `own_json=True` to the sink. For a column of Postgres or a cell of CSV, write the JSON that the class makes.";
+    IGNORED_SERIALIZER "ignored_serializer": Stops,
+        "A row or a record of a schema gets the fields of a class, without its tag of msgspec or its serializers of pydantic.",
+        python: "Write what `msgspec.to_builtins` or `model_dump` returns.";
     VANISHED_KEY_CLASS "vanished_key_class": RefusesStart,
         "Stored keys have a class or a member of an `Enum` that the program does not know, so records may not find their states.",
         python: "Keep the name, the module and the members of the class, and import it before the start.";

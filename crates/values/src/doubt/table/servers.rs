@@ -56,6 +56,9 @@ doubts! {
     BITS_AS_DIGITS "bits_as_digits": Stops,
         "A number takes the bits `0101` of a Postgres column as 101.",
         rust: "Read them into a `String`, and call `from_str_radix`.";
+    ARRAY_BOUNDS "array_bounds": Stops,
+        "An array of Postgres begins at another index than 1, which its list does not keep.",
+        both: "Read the column as a text.";
 
     UNTYPED_NONE "untyped_none": Stops,
         "`PostgresSink` writes a `None` as one column, although it may stand for a tuple or for named fields.",
@@ -66,6 +69,9 @@ doubts! {
     DROPPED_OFFSET "dropped_offset": Stops,
         "A Postgres column without a zone drops the offset of a time.",
         both: "Make it a `timestamptz` or `timetz`, or convert the values to UTC.";
+    ASSUMED_ZONE "assumed_zone": Stops,
+        "A Postgres column with a zone gives a time without one the zone of the server.",
+        both: "Give the values a zone, or make the column a `timestamp` or a `time`.";
     DAY_OR_MONTH "day_or_month": Stops,
         "Postgres guesses the month of a date such as `03/04/2026`.",
         both: "Parse the dates, or write them as `2026-12-31`.";
@@ -81,6 +87,12 @@ doubts! {
     BYTEA_ESCAPES "bytea_escapes": Stops,
         "A `bytea` reads the backslashes of a text as escapes.",
         both: "Convert the text to bytes.";
+    BYTES_AS_TEXT "bytes_as_text": Stops,
+        "A column of Postgres that is no `bytea` gets bytes as hexadecimal digits.",
+        both: "Decode the bytes, or make the column a `bytea`.";
+    TEXT_AS_DOCUMENT "text_as_document": Stops,
+        "A JSON column of Postgres parses the text of an untagged enum or a newtype, because it looks like a list or an object.",
+        rust: "Write JSON text as a `String`, and other values as a `serde_json::Value`.";
     LIST_AS_DIMENSION "list_as_dimension": Stops,
         "A list within a `jsonb[]` becomes another dimension of the array, and no document.",
         both: "Write each element as JSON text, or make the column a `jsonb`.";
@@ -89,8 +101,8 @@ doubts! {
         both: "Make the column an array or a `jsonb`.";
 
     SECONDS_AS_TIMESTAMP "seconds_as_timestamp": Stops,
-        "A timestamp column of Parquet, Delta or Iceberg takes milliseconds, and gets numbers that look like seconds.",
-        both: "Multiply seconds by 1000.";
+        "A timestamp of Parquet, Delta, Iceberg or Avro gets numbers that are times in 1970, as if they had a larger unit.",
+        both: "Convert them to milliseconds, or to the unit of the field in Avro.";
     ENDLESS_SNAPSHOTS "endless_snapshots": SafeDefault("expires them"),
         "An Iceberg table has snapshots that are older than five days, and no retention, so its metadata grows with each commit.",
         both: "Set the table's property `history.expire.max-snapshot-age-ms`.";

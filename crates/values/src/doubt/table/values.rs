@@ -7,6 +7,12 @@ doubts! {
     GUESSED_FIELD "guessed_field": Stops,
         "A column gets the value of a skipped field by trying which usual value the type skips, or else null.",
         rust: "Remove the field's `skip_serializing_if`, or make it an `Option`.";
+    OMITTED_COLUMN "omitted_column": Stops,
+        "An upsert into Postgres keeps the old value of a column that other records have filled, as with variants, flattened fields and dicts.",
+        both: "Name the column in `optional_columns`, which resets it. If the records are patches, allow the doubt.";
+    DROPPED_VARIANT "dropped_variant": Stops,
+        "A `schema` of Parquet, Delta or Iceberg takes the content of a variant without its name.",
+        rust: "Make the field `FieldType::Json`, or give the enum a `tag`.";
     FIELD_WITHOUT_COLUMN "field_without_column": Stops,
         "A field keeps its default, because the Postgres table has no such column.",
         both: "Rename or remove the field. Unquoted names are lowercase, and generated columns are not captured.";
@@ -20,8 +26,8 @@ doubts! {
         "A sink writes NaN or infinity as `null`, because JSON has neither.",
         both: "Replace such numbers before the sink.";
     CUT_DECIMAL "cut_decimal": Stops,
-        "A column of Parquet, Delta or Iceberg cuts off the digits of a decimal beyond its scale, or one of Postgres rounds them.",
-        both: "Round the values, or give the column a larger scale.";
+        "A decimal loses digits in a column of Parquet, Delta, Iceberg or Postgres, or in a field that reads it from Postgres or Avro.",
+        both: "Round the values, or make the column or the field a decimal with more places.";
     CUT_TIME "cut_time": Stops,
         "A time or a duration loses its last digits: in SQL, in a column or a field of Avro with a coarser unit, or as a value of Python.",
         rust: "Round the values first. If their last digits do not matter, allow the doubt.",
