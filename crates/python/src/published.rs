@@ -138,7 +138,7 @@ impl Publisher {
     }
 
     fn ask_classes<'a>(&self, value: &'a Datum) -> Result<Cow<'a, Datum>> {
-        let mut has_say = false;
+        let (mut has_say, mut in_cells) = (false, HashMap::new());
         for names in value.records().filter(|names| names.contains(':')) {
             let class = self.class(names)?;
             has_say |= class.has_say;
@@ -150,7 +150,8 @@ impl Publisher {
                     format_args!("{name} would read its microseconds as seconds"),
                 )?;
             }
-            if class.needs_own_json || class.needs_own_json_in_cell && is_in_cell(&details::without(value), names) {
+            let mut is_in_cell = || *in_cells.entry(names).or_insert_with(|| is_in_cell(value, names));
+            if class.needs_own_json || class.needs_own_json_in_cell && is_in_cell() {
                 let (doubts, name) = of_class(names);
                 let detail = "cannot read the JSON that the sink writes for it, because it has its own form for fields, tags, \
                               values, durations or bytes";
@@ -191,6 +192,7 @@ impl Publisher {
 fn is_in_cell(row: &Datum, names: &str) -> bool {
     let parts = graph::parts(row);
     match row.reader().token() {
+        Ok(details::DETAILED) => parts.last().is_some_and(|row| is_in_cell(row, names)),
         Ok(Token::Tuple(_)) => parts.iter().any(|part| is_in_cell(part, names)),
         _ => parts.iter().any(|cell| cell.records().any(|other| other == names)),
     }

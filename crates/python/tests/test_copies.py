@@ -13,7 +13,9 @@ import pytest
 from conftest import put
 from test_changes import psql, server  # noqa: F401
 from test_connectors import produce
+from test_doubts import counted
 from test_doubts_values import Measure, MeasureModel, MeasureStruct, refused, rig  # noqa: F401
+from test_mirrors import wait
 from test_schemas import in_avro, url  # noqa: F401
 from test_sinks_agree import avro, read_as, record, topic  # noqa: F401
 
@@ -113,6 +115,34 @@ def test_a_cell_of_json_gets_a_form_that_its_class_does_not_read(rig):
 def test_a_class_whose_fields_are_the_columns_needs_no_json(rig):
     assert rig.writes(rig.table("n int, data bytea"), (1, Photo(b"a")))(edition=2) == ([], "1|\\x61")
     assert rig.writes(rig.table("full_name text"), Buyer(fullName="Ann"))(edition=2) == ([], "Ann")
+
+
+class Guest(Buyer):
+    visits: int = 0
+
+
+def test_a_field_that_keeps_its_default_does_not_make_a_row_a_cell(rig):
+    assert rig.writes(rig.table("full_name text, visits int"), Guest(fullName="Ann"))(edition=2) == ([], "Ann|0")
+
+
+@pytest.mark.parametrize("is_mirror", [False, True])
+def test_dicts_with_different_keys_are_a_doubt_in_an_upsert_and_whole_rows_in_a_mirror(is_mirror, rig):
+    def run(optional=(), **way):
+        (app, name), channel = rig.application(**way), mp.Channel()
+        sink, output = rig.table("k int PRIMARY KEY, v int, w int", upsert="k", optional_columns=list(optional))(name)
+        rows = app.source("in", channel)
+        rows.map(lambda row: (row["k"], row)).to_table("rows").mirror("out", sink) if is_mirror else rows.sink("out", sink)
+        with app.start() as running:
+            channel.push_blocking({"k": 1, "v": 5, "w": 1})
+            wait(running, "the first row", lambda: psql(rig.fixture("server"), f"TABLE {name}"))
+            channel.push_blocking({"k": 1, "w": 2})
+        return counted(running), output()
+
+    if is_mirror:
+        assert run() == ([], "1||2")
+    else:
+        assert refused("omitted_column", "out:v", run) == "1|5|2"
+    assert run(["v"], edition=2) == ([], "1||2")
 
 
 @pytest.mark.parametrize("kind", ["text", "varchar(9)"])

@@ -121,23 +121,35 @@ def _renamed(cls: Any) -> dict[str, str]:
     return {name: other for name, other in zip(fields, encoded, strict=True) if name not in encoded}
 
 
+def reads_names(cls: Any) -> bool:
+    """Returns whether pydantic takes the name of a field besides its alias."""
+    config = getattr(cls, "model_config", None) or getattr(cls, "__pydantic_config__", None) or {}
+    return bool(config.get("populate_by_name") or config.get("validate_by_name"))
+
+
 def aliases_of(cls: Any) -> dict[str, str]:
     """Like `_renamed`, also for pydantic. A class that reads the names, or whose validator may, has none."""
-    config = getattr(cls, "model_config", None) or getattr(cls, "__pydantic_config__", None) or {}
     hooks = getattr(getattr(cls, "__pydantic_decorators__", None), "model_validators", {}).values()
-    if config.get("populate_by_name") or config.get("validate_by_name") or any(one.info.mode != "after" for one in hooks):
+    if reads_names(cls) or any(one.info.mode != "after" for one in hooks):
         return {}
     given = {name: field.validation_alias or name for name, field in _codec.pydantic_fields(cls).items()}
     return {name: one for name, one in given.items() if isinstance(one, str) and name not in given.values()} | _renamed(cls)
+
+
+@functools.lru_cache(maxsize=1024)
+def _naming(cls: type, aliases: Callable[[Any], dict[str, str]]) -> tuple[dict[str, str], frozenset[str]]:
+    """Returns the aliases of a class, and the names under which it reads its fields."""
+    renamed = aliases(cls)
+    return renamed, frozenset(renamed.get(name, name) for name in _codec.fields_of(cls) or ())
 
 
 def with_aliases(value: Any, wanted: list[Any], aliases: Callable[[Any], dict[str, str]] = aliases_of) -> Any:
     """Sinks write the names of fields. A library would ignore those that a class renames, and take their defaults."""
     if type(value) is not dict:
         return value
-    found = [(cls, aliases(cls)) for cls in (typing.get_origin(one) or one for one in wanted) if isinstance(cls, type)]
-    known = {renamed.get(name, name) for cls, renamed in found for name in _codec.fields_of(cls) or ()}
-    names = {name: other for _, renamed in found for name, other in renamed.items() if other not in value and name not in known}
+    found = [_naming(cls, aliases) for cls in (typing.get_origin(one) or one for one in wanted) if isinstance(cls, type)]
+    known = {name for _, read in found for name in read}
+    names = {name: other for renamed, _ in found for name, other in renamed.items() if other not in value and name not in known}
     return {names.get(name, name): one for name, one in value.items()}
 
 

@@ -99,8 +99,7 @@ def _accepted_names(cls: Any, name: str) -> list[str]:
     if (alias := getattr(_codec.pydantic_fields(cls).get(name), "validation_alias", None)) is None:
         return []
     paths = [getattr(one, "path", [one]) for one in getattr(alias, "choices", [alias])]
-    config = getattr(cls, "model_config", None) or getattr(cls, "__pydantic_config__", {})
-    own = [name] if config.get("populate_by_name") or config.get("validate_by_name") else []
+    own = [name] if _libraries.reads_names(cls) else []
     return list(dict.fromkeys([path[0] for path in paths if len(path) == 1] + own))
 
 

@@ -193,10 +193,11 @@ class Values(_parse.Parser):
             else functools.partial(library.convert, type=annotation, str_keys=True)
         )
 
-        parts = (part for one in _libraries.reachable(annotation, []) for part in _libraries._parts(one, None))
+        classes = _libraries.reachable(annotation, [])
+        parts = (part for one in classes for part in _libraries._parts(one, None))
         has_unions = any(sum(map(_types.is_record, _libraries._alternatives([part]))) > 1 for part in (annotation, *parts))
         self.needs_names |= has_unions
-        classes = _libraries.reachable(annotation, [])
+        has_durations = timedelta in classes
         has_members, has_aliases = (any(map(test, classes)) for test in (_libraries.hides_numbers, _libraries.aliases_of))
 
         def by_name(value: Any, wanted: list[Any]) -> Any:
@@ -212,7 +213,7 @@ class Values(_parse.Parser):
                 value = _libraries.with_changes(value, [annotation], by_name)
             if has_aliases and _millpond.rules_of_batch() >= _releases.THIRD:
                 value = _libraries.with_changes(value, [annotation], _libraries.with_aliases)
-            if timedelta in classes:
+            if has_durations:
                 _libraries.with_changes(value, [annotation], _without_unit)
             try:
                 is_long = _LONG.search(_libraries.dumps(value))
