@@ -262,10 +262,6 @@ book: setup-docs ## the book, into target/book, and its links; ONLINE=1 also che
 package: setup-docs ## release to a local registry, and run the program of the README from it; VERIFY=1 builds each package
 	$(BUILD) VERIFY=$(VERIFY) scripts/package
 
-# It reads the libraries that the tests are built with.
-semver: setup-prebuilt ## compare the Rust API with that of each release, and deny rustdoc's warnings; ARGS=main
-	printf '%s\n' $(or $(ARGS),main sql) | $(BUILD) $(LINT) xargs --max-args=1 --max-procs=2 scripts/semver
-
 fixtures: setup-test ## write what a release stores, for the tests of upgrades; COMMIT=HEAD (default: the one in RELEASED)
 	scripts/fixtures $(or $(COMMIT),$$(cat RELEASED))
 

@@ -17,11 +17,9 @@ READ_BY = {
     "docs/*": PAGES,
     "docs/python*": ("python/",),
     "ops/*": ("tests/operations",),
-    "scripts/rust_api/*": ("scripts/",),
     "scripts/testing/*": ("scripts/",),
     "scripts/tests/*": ("scripts/",),
     ".ci/*": ("scripts/",),
-    "tests/released/*": ("python/", "sql/"),
     "tests/upgrade/fixtures/*": ("upgrade/", "sql/"),
 }
 

@@ -122,7 +122,7 @@ def test_ci_fails_if_any_step_does(tmp_path, failing):
     ci = subprocess.run(["bash", SCRIPTS.parent / ".ci/run"], env=variables)
     assert (ci.returncode == 0) == (failing == "none")
     last = times_in(tmp_path)[-1]
-    assert (last["name"], last["result"]) == (("semver", "passed") if failing == "none" else (failing, "FAILED"))
+    assert (last["name"], last["result"]) == (("doc", "passed") if failing == "none" else (failing, "FAILED"))
 
 
 def test_a_new_clone_gets_the_builds_of_third_parties_and_none_of_ours(tmp_path, monkeypatch):

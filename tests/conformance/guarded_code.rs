@@ -45,14 +45,12 @@ fn panics_are_caught_by_the_guard_alone() {
 /// really use the guard is checked by the test above. Fields of a generic type are not checked.
 #[test]
 fn what_is_kept_of_the_program_stands_behind_the_guard() {
-    let kept: [(&str, &[Place]); 15] = [
+    let kept: [(&str, &[Place]); 14] = [
         ("engine/src/engine/context/live_state/collection.rs", &[Place::ReadState]),
         ("engine/src/engine/cluster/state.rs", &[Place::ReadState]),
         ("engine/src/calls", &[Place::Output]),
         ("engine/src/rdd", &[Place::Task]),
         ("engine/src/stream", &[Place::Task, Place::Output, Place::OpenState]),
-        // Forwards to the operators above.
-        ("engine/src/engine/deprecated.rs", &[Place::Task]),
         ("local/src", &[Place::Task, Place::FileFilter]),
         // The engine's own code, which it passes to sources.
         ("connector/src/source", &[]),

@@ -14,7 +14,6 @@ pub mod clock;
 pub mod cluster;
 #[doc(hidden)]
 pub mod controls;
-mod deprecated;
 pub mod failpoints;
 pub mod files;
 #[cfg(test)]

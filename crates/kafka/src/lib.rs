@@ -10,7 +10,6 @@ mod commands;
 mod config;
 mod connection;
 mod create;
-mod deprecated;
 mod describe;
 mod error;
 mod exit;
@@ -37,7 +36,6 @@ mod tasks;
 mod tokens;
 
 pub use connection::KafkaConnection;
-pub use deprecated::*;
 pub use describe::InspectKafka;
 pub use millpond_connector::source::{Decode, DecodeWith, Json, OwnedRecord, Raw, RecordRef, Utf8};
 pub use relay::KafkaTopic;

@@ -2,7 +2,6 @@
 //!
 //! Use the `millpond` crate, which re-exports everything a program needs.
 
-mod deprecated;
 #[doc(hidden)]
 pub mod file_records;
 mod file_sink;

@@ -44,7 +44,6 @@ pub use millpond_schemas as schemas;
 mod ask;
 #[cfg(feature = "kafka")]
 mod cluster;
-mod deprecated;
 mod exit;
 pub mod inspect;
 #[cfg(feature = "postgres")]
@@ -53,7 +52,6 @@ mod text;
 
 #[cfg(feature = "kafka")]
 pub use cluster::Cluster;
-pub use deprecated::in_root::*;
 pub use exit::exit_code;
 #[cfg(feature = "postgres")]
 pub use postgres_tables::PostgresTables;
@@ -67,14 +65,12 @@ pub mod console {
 
 /// Data sets that a connector defines.
 pub mod batch {
-    pub use crate::deprecated::in_batch::*;
     pub use millpond_connector::batch::*;
 }
 
 /// Sources that need no server, and the traits for writing your own.
 pub mod source {
     pub use crate::ask::{Ask, Asker, requests};
-    pub use crate::deprecated::in_source::*;
     pub use millpond_connector::source::*;
     pub use millpond_local::{
         ChannelSource, Csv, DateOrder, DecimalMark, Encoding, FileSource, Push, PushAll, Pusher, Queue, QueueSource,
@@ -122,7 +118,6 @@ pub mod files {
 pub mod prelude {
     #[cfg(feature = "postgres")]
     pub use crate::PostgresTables;
-    pub use crate::deprecated::in_prelude::*;
     pub use crate::sink::{FileSink, at_least_once};
     pub use crate::source::{FileSource, MalformedRecord};
     pub use crate::{

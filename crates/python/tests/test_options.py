@@ -56,7 +56,7 @@ EXCEPTIONS = {
 
 def rust_files(*directories):
     for file in (file for directory in directories for file in directory.rglob("*.rs")):
-        if not re.search("tests|testing|deprecated|simulation", str(file.relative_to(ROOT))):
+        if not re.search("tests|testing|simulation", str(file.relative_to(ROOT))):
             yield re.sub(r"(?m)^\s*//.*\n", "", file.read_text().partition("#[cfg(test)]\nmod tests {")[0])
 
 
@@ -67,7 +67,7 @@ def rust_options():
         for name, body in re.findall(r"(?ms)^impl(?:<[^\n]*?>)? (?:\w+::)*(\w+)(?:<[^\n]*>)?(?: \{|\nwhere)\n(.*?)^\}", text):
             if re.search("(Source|Sink|Cluster|Connection|Topic|Registry)$", name) or name in IN_OTHER_CLASSES:
                 for attributes, method in re.findall(r"((?:#\[.*\]\s*)*)pub fn (\w+)(?:<.*>)?\(\s*(?:mut )?self\b", body):
-                    if "deprecated" not in attributes and "hidden" not in attributes:
+                    if "hidden" not in attributes:
                         options[name].add(method)
     return options
 
@@ -112,7 +112,7 @@ def test_messages_name_options_as_python_spells_them():
     for text in rust_files(*(ROOT / "crates" / crate / "src" for crate in [*CRATES, "engine"])):
         # The message of a doubt has neither the book's description nor the remedy for Rust.
         text = re.sub(r'(?s)"[^"\n]*",\s*rust: "(?:[^"\\]|\\.)*"', "", text)
-        for literal in re.findall(r'(?s)"((?:[^"\\]|\\.)*)"', re.sub(r"(?s)'\\?\"'|#\[(diagnostic|deprecated).*?\)\]", "", text)):
+        for literal in re.findall(r'(?s)"((?:[^"\\]|\\.)*)"', re.sub(r"(?s)'\\?\"'|#\[diagnostic.*?\)\]", "", text)):
             message = re.sub(r"\\\n\s*", "", literal).replace("{only:?}", "0..1").replace("{setting}", "on_data_loss")
             found += (
                 [message]

@@ -69,7 +69,6 @@ mod check;
 mod checkpoint;
 pub mod conformance;
 mod database;
-mod deprecated;
 mod erased;
 mod error;
 mod evict;
@@ -116,7 +115,6 @@ mod view;
 mod visit;
 
 pub use checkpoint::{CHANGES_LIMIT, SnapshotInfo};
-pub use deprecated::*;
 #[doc(hidden)]
 pub use erased::AnyOperator;
 pub use error::{Error, ErrorKind, Result};

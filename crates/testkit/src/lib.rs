@@ -4,8 +4,6 @@ mod batches;
 mod clock;
 mod collecting;
 pub mod conformance;
-#[cfg(feature = "chaos")]
-mod deprecated;
 mod kills;
 mod output;
 mod pond;
@@ -13,8 +11,6 @@ mod pond;
 pub use batches::{InputBatches, batches};
 pub use clock::ManualClock;
 pub use collecting::{Collected, CollectedRecord, CollectingSink, Collection};
-#[cfg(feature = "chaos")]
-pub use deprecated::*;
 pub use kills::KillTest;
 pub use output::{Output, OutputBatches};
 pub use pond::{KeyValue, TestPond, compare_schedules, json};

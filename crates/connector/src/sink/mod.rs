@@ -70,19 +70,7 @@ pub trait Sink: Send + 'static {
     /// # Errors
     /// [`ErrorKind::Configuration`] for invalid settings. [`ErrorKind::Retry`] if the server remains unavailable for
     /// longer than the settings allow.
-    ///
-    /// Every sink must implement this method. The default only serves sinks that implement it under its former name,
-    /// and returns an error for others.
-    fn read_cursor(&mut self, start: &SinkStart) -> Result<Option<Cursor>> {
-        #[allow(deprecated)]
-        self.peek(start)
-    }
-
-    #[deprecated(note = "use `read_cursor`")]
-    #[doc(hidden)]
-    fn peek(&mut self, start: &SinkStart) -> Result<Option<Cursor>> {
-        crate::deprecated::peek(self, start)
-    }
+    fn read_cursor(&mut self, start: &SinkStart) -> Result<Option<Cursor>>;
 
     /// Fences all earlier processes, resolves their open transactions and reads the cursor again. Only this cursor is
     /// final.

@@ -356,14 +356,7 @@ pub trait Source: Send + 'static {
 
     /// Returns whether received records are waiting to be planned. A graceful stop plans batches until there are none.
     fn has_pending(&self) -> bool {
-        #[allow(deprecated)]
-        self.has_waiting()
-    }
-
-    #[deprecated(note = "use `has_pending`")]
-    #[doc(hidden)]
-    fn has_waiting(&self) -> bool {
-        crate::deprecated::has_waiting(self)
+        false
     }
 
     /// Returns what the source knows about its input, for metrics and the console. Called about once per second, so it

@@ -34,18 +34,6 @@ pub trait SourceOutput<T> {
     fn admits(&mut self, _record: &dyn Fn() -> MalformedRecord) -> bool {
         true
     }
-
-    #[deprecated(note = "use `wants_malformed`")]
-    #[doc(hidden)]
-    fn wants_refused(&self) -> bool {
-        self.wants_malformed()
-    }
-
-    #[deprecated(note = "use `malformed`")]
-    #[doc(hidden)]
-    fn refused(&mut self, record: MalformedRecord) -> Result<()> {
-        self.malformed(record)
-    }
 }
 
 /// A record that the decoder rejected.

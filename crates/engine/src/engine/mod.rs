@@ -13,7 +13,6 @@
 pub(crate) mod base;
 mod cluster;
 mod context;
-mod deprecated;
 mod driver;
 #[cfg(test)]
 mod formats_tests;

@@ -92,11 +92,6 @@ fn the_shell_lists_and_describes_tables() {
 }
 
 #[test]
-fn the_arguments_and_flags_of_each_release_still_work() {
-    run("python3", &["../../tests/released/command_line.py", PROGRAM], "").unwrap();
-}
-
-#[test]
 fn the_shell_runs_a_script_up_to_its_first_error() {
     let pond = counted(RocksDb, "apple");
     let script = |input| run(PROGRAM, &[pond.directory().to_str().unwrap()], input);

@@ -17,24 +17,15 @@ pub(crate) struct Memory {
     bytes: u64,
     /// Number of contexts that share it.
     sharers: Option<Arc<AtomicU64>>,
-    pub(crate) fixed: FixedParts,
-}
-
-/// Sizes in bytes that deprecated settings give to single [`Parts`].
-#[derive(Clone, Copy, Debug, Default)]
-pub(crate) struct FixedParts {
-    pub(crate) state: Option<u64>,
-    pub(crate) input: Option<u64>,
 }
 
 impl Memory {
     /// Returns the limit that a program has set, or a share of half of what the machine or the container allows. The tasks of a
     /// process share the limit; `tasks` is their number.
     pub(crate) fn new(limit_bytes: Option<u64>, tasks: Option<&Arc<AtomicU64>>) -> Self {
-        let fixed = FixedParts::default();
         let memory = match limit_bytes {
-            Some(bytes) => Memory { bytes, sharers: tasks.cloned(), fixed },
-            None => Memory { bytes: available_bytes(Path::new("/")) / 2, sharers: Some(WITHOUT_LIMIT.clone()), fixed },
+            Some(bytes) => Memory { bytes, sharers: tasks.cloned() },
+            None => Memory { bytes: available_bytes(Path::new("/")) / 2, sharers: Some(WITHOUT_LIMIT.clone()) },
         };
         if let Some(sharers) = &memory.sharers {
             sharers.fetch_add(1, Ordering::Relaxed);
@@ -45,9 +36,7 @@ impl Memory {
     /// Returns the current parts. They change when another context without a limit is opened or closed.
     pub(crate) fn parts(&self) -> Parts {
         let contexts = self.sharers.as_ref().map_or(1, |sharers| sharers.load(Ordering::Relaxed).max(1));
-        let parts = Parts::of(self.bytes / contexts);
-        let FixedParts { state, input } = self.fixed;
-        Parts { state: state.unwrap_or(parts.state), input: input.unwrap_or(parts.input), ..parts }
+        Parts::of(self.bytes / contexts)
     }
 }
 

@@ -9,7 +9,7 @@ use millpond_connector::remedy::{CALL, ON_THE_BUILDER, setting};
 use millpond_state::StateBackend;
 use millpond_wal::{LogOptions, OnCorruption};
 
-use super::memory::{FixedParts, Parts};
+use super::memory::Parts;
 use super::missed::MissedSlides;
 use crate::exec::Speculation;
 use crate::rate::Backpressure;
@@ -39,8 +39,6 @@ pub(crate) struct Settings {
     pub(crate) memory: Option<u64>,
     /// What its parts may use when it is opened.
     pub(crate) limits: Parts,
-    pub(crate) fixed_parts: FixedParts,
-    pub(crate) max_missed_batches: Option<u64>,
     pub(crate) task_attempts: u32,
     pub(crate) recovery_attempts: Option<u32>,
     pub(crate) retained_checkpoints: usize,
@@ -80,8 +78,6 @@ impl Settings {
             partitions: None,
             memory: None,
             limits: Parts::of(1 << 30),
-            fixed_parts: FixedParts::default(),
-            max_missed_batches: None,
             task_attempts: 4,
             recovery_attempts: None,
             retained_checkpoints: 10,
@@ -215,9 +211,6 @@ impl Settings {
             format!("log_segment_bytes is {}, it must be 64 KiB to 1 TiB", self.log_segment_bytes),
         )?;
         check(self.retained_checkpoints > 0, "retained_checkpoints is 0, it must be at least 1".into())?;
-        if let Some(bytes) = self.fixed_parts.input {
-            check(bytes >= 1 << 20, format!("waiting_limit_bytes is {bytes}, it must be at least 1 MiB"))?;
-        }
         if let Some(bytes) = self.memory.filter(|bytes| *bytes < USUAL_MEMORY_BYTES) {
             let advice =
                 "The unit is bytes: for 512 MiB, write memory(mebibytes(512)), or memory_bytes=512 * 2**20 in Python";
@@ -225,16 +218,6 @@ impl Settings {
             tracing::warn!("memory is only {bytes} bytes, so hardly any state stays in memory. {advice}");
         }
         self.directory.as_ref().map_or(Ok(()), |path| check_local_path(path, "the setting `directory`"))
-    }
-
-    /// Refuses a start at `now_ms` if more than `max_missed_batches` were missed since the newest plan.
-    pub(crate) fn check_missed_batches(&self, planned: BatchTime, now_ms: u64) -> Result<()> {
-        let missed = now_ms.saturating_sub(planned.as_ms()) / self.interval_ms();
-        let Some(limit) = self.max_missed_batches.filter(|limit| missed > *limit) else { return Ok(()) };
-        Err(Error::configuration(format!(
-            "{missed} batches were missed since {planned}, more than the limit of {limit}, and the pipeline computes \
-             each of them. Raise or remove max_missed_batches"
-        )))
     }
 }
 

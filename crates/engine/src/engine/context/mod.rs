@@ -138,8 +138,7 @@ impl Builder {
         let clock = clock.unwrap_or_else(|| Arc::new(SystemClock::new()));
         let zero = BatchTime::from_ms(clock.now_ms()).floor(settings.batch_interval);
         settings.check_directory(parts.operators.iter().map(|operator| operator.name()))?;
-        let mut memory = Memory::new(settings.memory, resources.contexts.as_ref());
-        memory.fixed = settings.fixed_parts;
+        let memory = Memory::new(settings.memory, resources.contexts.as_ref());
         settings.limits = memory.parts();
         let path = path_of(&settings)?;
         let lock = Directory::lock(&path)?;
