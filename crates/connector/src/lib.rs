@@ -23,6 +23,8 @@ pub mod http;
 pub mod inspect;
 #[cfg(test)]
 mod json_tests;
+#[doc(hidden)]
+pub mod legacy;
 pub mod log;
 mod needs;
 mod plan;
@@ -39,6 +41,8 @@ pub use blocking::block_on;
 pub use datum::Datum;
 pub use doubt::Doubt;
 pub use error::{BoxError, Error, ErrorKind, Result};
+#[doc(hidden)]
+pub use legacy::{Inherited, Legacy};
 #[doc(inline)]
 pub use millpond_values::{codec, datum, doubt, error, json, rules};
 #[doc(hidden)]

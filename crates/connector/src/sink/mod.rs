@@ -199,6 +199,11 @@ pub struct SinkStart {
 }
 
 impl SinkStart {
+    #[doc(hidden)]
+    pub fn inherited(&self) -> Arc<crate::Inherited> {
+        self.shared.get()
+    }
+
     /// Refuses a fence by an earlier owner of the task. `stored` is the highest [`epoch`](SinkStart::epoch) that has fenced the sink.
     ///
     /// ```

@@ -1,8 +1,11 @@
 //! Collects decoded records into chunks for the engine, and applies the policy for malformed ones.
 
+use std::sync::Arc;
+
 use std::fmt;
 
 use super::{Decode, MalformedRecord, RecordRef, SourceOutput, parsed_later};
+use crate::Legacy;
 use crate::chunk::{chunk, chunk_len};
 use crate::doubt::Doubt;
 use crate::error::{BoxError, Error, ErrorKind, Result};
@@ -62,6 +65,7 @@ pub struct Chunks<'a, T> {
     first_skipped: String,
     total: u64,
     rules: Rules,
+    legacy: Arc<Legacy>,
     is_screened: bool,
     /// The output has been asked about the record that comes next.
     is_admitted: bool,
@@ -74,6 +78,7 @@ impl<'a, T> Chunks<'a, T> {
         Chunks {
             is_screened: out.screens(),
             is_admitted: false,
+            legacy: out.legacy(),
             out,
             chunk: Vec::new(),
             on_malformed,
@@ -84,6 +89,12 @@ impl<'a, T> Chunks<'a, T> {
             total: 0,
             rules: Rules::of_batch(),
         }
+    }
+
+    /// Returns how the batch differs from those of this release, for records that you decode yourself.
+    #[doc(hidden)]
+    pub fn legacy(&self) -> &Arc<Legacy> {
+        &self.legacy
     }
 
     /// Raises a doubt for each skipped record, if the program has not chosen to skip them.
@@ -125,7 +136,7 @@ impl<'a, T> Chunks<'a, T> {
         if self.is_screened {
             return self.decode_screened(decoder, record, origin());
         }
-        match decoder.decode(record) {
+        match decoder.decode(&record.with_legacy(&self.legacy)) {
             Ok(item) => self.push(item),
             Err(reason) => self.failed(reason, |reason| record.malformed(origin(), record.explain(reason))),
         }
@@ -142,7 +153,7 @@ impl<'a, T> Chunks<'a, T> {
             let raw = record.malformed(origin.clone(), String::new());
             MalformedRecord { value: decoder.readable(record).or(raw.value), ..raw }
         };
-        match self.admits(describe).then(|| decoder.decode(record)) {
+        match self.admits(describe).then(|| decoder.decode(&record.with_legacy(&self.legacy))) {
             None => Ok(()),
             Some(Ok(item)) => self.push(item),
             Some(Err(reason)) => self.failed(reason, |reason| record.malformed(origin, record.explain(reason))),

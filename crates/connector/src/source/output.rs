@@ -1,5 +1,8 @@
 //! What the partitions of a source pass to the engine: records, and malformed records.
 
+use std::sync::Arc;
+
+use crate::Legacy;
 use crate::error::Result;
 
 /// Receives the records of a [`SourcePartition`](super::SourcePartition).
@@ -22,6 +25,12 @@ pub trait SourceOutput<T> {
 
     /// Reports the number of malformed records that the source skipped, and where the first of them was read.
     fn skipped(&mut self, count: u64, first: &str);
+
+    /// Returns how the batch differs from those of this release. An output that wraps another must ask that one.
+    #[doc(hidden)]
+    fn legacy(&self) -> Arc<Legacy> {
+        Legacy::none().clone()
+    }
 
     /// Whether [`admits`](Self::admits) should be asked about each record, and records should come one at a time.
     #[doc(hidden)]

@@ -6,6 +6,7 @@ use serde::{Deserialize, Serialize};
 
 use super::lookup::{Answer, Answered};
 use super::{FedRecord, MalformedRecord};
+use crate::Legacy;
 use crate::doubt::Doubt;
 use crate::error::BoxError;
 use crate::rules::Rules;
@@ -37,6 +38,7 @@ pub struct RecordRef<'a> {
     /// Sorted.
     answers: &'a [Answered],
     is_key: bool,
+    legacy: Option<&'a Legacy>,
 }
 
 /// Parts of a record that few decoders use. Sources look them up on demand.
@@ -78,7 +80,7 @@ impl<'a> RecordRef<'a> {
     /// # Ok::<_, millpond_connector::BoxError>(())
     /// ```
     pub fn new(topic: &'a str, partition: i32, offset: i64, value: Option<&'a [u8]>) -> Self {
-        RecordRef { topic, partition, offset, key: None, value, more: &(), answers: &[], is_key: false }
+        RecordRef { topic, partition, offset, key: None, value, more: &(), answers: &[], is_key: false, legacy: None }
     }
 
     /// Returns the record with this key.
@@ -110,6 +112,17 @@ impl<'a> RecordRef<'a> {
     #[doc(hidden)]
     pub fn with_answers(self, answers: &'a [Answered]) -> Self {
         RecordRef { answers, ..self }
+    }
+
+    #[doc(hidden)]
+    pub fn with_legacy(self, legacy: &'a Legacy) -> Self {
+        RecordRef { legacy: Some(legacy), ..self }
+    }
+
+    /// Returns how the batch of the record differs from those of this release.
+    #[doc(hidden)]
+    pub fn legacy(&self) -> &'a Legacy {
+        self.legacy.unwrap_or_else(|| Legacy::none())
     }
 
     #[doc(hidden)]

@@ -6,6 +6,7 @@ use std::time::{Duration, Instant};
 
 use super::Watch;
 use super::waits::Waits;
+use millpond_connector::Inherited;
 use millpond_connector::doubt::{Doubts, RaisedDoubt};
 use millpond_connector::rules::Rules;
 
@@ -80,11 +81,12 @@ pub(crate) struct Malformed {
 pub(crate) struct TaskReports {
     reported: Mutex<Reported>,
     pub(crate) watch: Arc<Watch>,
+    pub(crate) inherited: Arc<Inherited>,
 }
 
 impl TaskReports {
-    pub(crate) fn watched_by(watch: Arc<Watch>) -> Self {
-        TaskReports { reported: Mutex::default(), watch }
+    pub(crate) fn new(watch: Arc<Watch>, inherited: Arc<Inherited>) -> Self {
+        TaskReports { reported: Mutex::default(), watch, inherited }
     }
 
     /// Says how the failures of this batch are treated.

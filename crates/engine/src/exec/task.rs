@@ -8,6 +8,7 @@ use std::sync::{Arc, LazyLock};
 use super::accumulator;
 use super::reports::{EventTime, TaskReport, TaskReports};
 use super::watch::{Watch, Whereabouts, lock};
+use millpond_connector::Legacy;
 use millpond_connector::doubt::Doubts;
 use millpond_connector::error::{Error, Result};
 use millpond_connector::guard::{self, Place};
@@ -29,6 +30,7 @@ const OWNED_BYTES: usize = 128;
 pub(crate) struct Task {
     pub(crate) batch: BatchTime,
     pub(crate) partition: usize,
+    pub(crate) legacy: Arc<Legacy>,
     /// The operator whose function is running, for error messages.
     operator: Arc<Whereabouts>,
     report: RefCell<Option<TaskReport>>,
@@ -54,6 +56,7 @@ impl Task {
         Task {
             batch,
             partition,
+            legacy: Legacy::none().clone(),
             operator: Arc::default(),
             report: RefCell::new(None),
             effects: RefCell::new(Vec::new()),
@@ -73,7 +76,8 @@ impl Task {
     /// Measures how long each operator runs.
     pub(crate) fn with_reports(self, reports: &Arc<TaskReports>) -> Self {
         reports.watch.add(&self.operator);
-        Task { report: RefCell::new(Some(TaskReport::start(reports))), reports: Some(reports.clone()), ..self }
+        let (report, legacy) = (RefCell::new(Some(TaskReport::start(reports))), reports.inherited.of_batch());
+        Task { report, legacy, reports: Some(reports.clone()), ..self }
     }
 
     /// Returns whether this attempt counts. Call this before any external effect that is not staged. After it has

@@ -175,6 +175,12 @@ pub(crate) struct RddEnv {
 }
 
 impl RddEnv {
+    /// Returns how the batch differs from those of this release.
+    #[allow(dead_code)]
+    pub(crate) fn legacy(&self) -> Arc<millpond_connector::Legacy> {
+        self.executor.reports.inherited.of_batch()
+    }
+
     /// Returns whether a stream with this slide has records in the batch. A stream without windows has records in every
     /// batch, even in one planned with a different batch interval.
     pub(crate) fn is_slide(&self, slide_ms: u64) -> bool {

@@ -64,6 +64,10 @@ impl<T> SourceOutput<T> for Output<'_, '_, '_, T> {
         Ok(())
     }
 
+    fn legacy(&self) -> std::sync::Arc<millpond_connector::Legacy> {
+        self.pass.task.legacy.clone()
+    }
+
     fn screens(&self) -> bool {
         self.pass.screening.is_some() || self.pass.task.trace.is_some()
     }

@@ -44,6 +44,10 @@ impl<T> SourceOutput<T> for Marked<&mut dyn SourceOutput<T>, T> {
         self.0.records(chunk)
     }
 
+    fn legacy(&self) -> std::sync::Arc<millpond_connector::Legacy> {
+        self.0.legacy()
+    }
+
     fn screens(&self) -> bool {
         self.0.screens()
     }

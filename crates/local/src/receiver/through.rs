@@ -464,6 +464,10 @@ impl<T> SourceOutput<OwnedRecord> for Decoding<'_, T> {
         self.decoder.decode_relayed(&chunk, &mut self.repeated, self.out)
     }
 
+    fn legacy(&self) -> std::sync::Arc<millpond_connector::Legacy> {
+        self.out.legacy()
+    }
+
     fn wants_malformed(&self) -> bool {
         self.out.wants_malformed()
     }

@@ -35,6 +35,7 @@ pub(crate) fn shared_with(number: u8) -> Rules {
 pub(crate) fn entry(rules: Rules, edition: &Edition) -> Option<SourcePlan> {
     let mut read = vec![number(rules)];
     if rules >= Rules::Third {
+        read[0] += 1;
         read.extend(edition.encode());
     }
     (rules > Rules::First).then(|| SourcePlan { source: NAME.into(), plan: Plan { read, ..Plan::default() } })
@@ -67,6 +68,16 @@ pub(crate) fn lead_ms(plan: &BatchPlan) -> Option<u64> {
     plan.sources.last().filter(|last| last.source == NAME)?.plan.watermark_ms
 }
 
+/// Returns how the batch of a plan differs from those of this release.
+pub(crate) fn legacy(plan: &BatchPlan, is_committed: bool) -> std::sync::Arc<millpond_connector::Legacy> {
+    use millpond_connector::legacy::{Legacy, Planner, Release};
+    let planner = match plan.sources.last().filter(|last| last.source == NAME) {
+        Some(last) => Planner::decode(&last.plan.read),
+        None => Some(Planner { release: Release::First, allowed: None }),
+    };
+    planner.map_or_else(|| Legacy::none().clone(), |planner| Legacy::of(&planner, is_committed).into())
+}
+
 /// Returns the rules and the edition with which a plan was made.
 ///
 /// # Errors
@@ -77,7 +88,7 @@ pub(crate) fn of(plan: &BatchPlan) -> Result<(Rules, Edition)> {
     };
     let read = &*last.plan.read;
     let known = match read {
-        [number @ 2..=NEWEST, edition @ ..] => Edition::decode(edition).map(|edition| (shared_with(*number), edition)),
+        [number @ 2..=4, edition @ ..] => Edition::decode(edition).map(|edition| (shared_with(*number), edition)),
         _ => None,
     };
     known.ok_or_else(|| {

@@ -124,6 +124,7 @@ impl Driver {
             self.outputs.targets(self.mailbox.incarnation, batch, self.positions_after(batch), &of_sinks)
         };
         let is_fixed = self.is_fixed(batch);
+        let legacy = plan_rules::legacy(plan, is_fixed);
         let doubts = doubts.of_batch(edition, is_fixed);
         let ((read, raised), not_kept) = rules.apply(|| doubts.watch(|| self.inputs.read(plan)));
         let (inputs, empty) = read?;
@@ -143,6 +144,7 @@ impl Driver {
             may_skip,
             is_fixed,
             rules,
+            legacy,
             not_kept,
             doubts,
             raised,

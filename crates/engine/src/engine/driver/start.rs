@@ -98,8 +98,7 @@ impl Opened {
         let manifest = &journal.manifest;
 
         // The tasks of a cluster report to each other in every batch, and a test with a manual clock expects each one.
-        let is_regular = resources.storage.is_some()
-            || clock.until(clock.now_ms()).is_none();
+        let is_regular = resources.storage.is_some() || clock.until(clock.now_ms()).is_none();
         let rhythm = if is_regular { Rhythm::default() } else { Rhythm::of(&parts.cadence) };
         let goes_by_time = parts.needs_every_batch || !parts.cadence.schedules.is_empty();
         let reporter = mailbox.reporter("commits");

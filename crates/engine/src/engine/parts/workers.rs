@@ -64,6 +64,7 @@ pub(crate) struct Job {
     /// A reader may have seen its results.
     pub(crate) is_fixed: bool,
     pub(crate) rules: Rules,
+    pub(crate) legacy: Arc<millpond_connector::Legacy>,
     /// The rule that a source could not keep when it read the plan.
     pub(crate) not_kept: Option<&'static str>,
     pub(crate) doubts: Doubts,
@@ -154,7 +155,7 @@ impl BatchRunner {
         let mut executor = Executor::new(pool, settings.task_attempts);
         executor.has_accumulators = !parts.accumulators.is_empty();
         executor.speculation = settings.speculation;
-        executor.reports = Arc::new(TaskReports::watched_by(parts.outside.signals.watch.clone()));
+        executor.reports = Arc::new(TaskReports::new(parts.outside.signals.watch.clone(), parts.shared_by_sinks.get()));
         Ok(BatchRunner {
             before_outputs: std::mem::take(&mut parts.before_outputs),
             outputs: std::mem::take(&mut parts.outputs),
@@ -214,6 +215,7 @@ impl BatchRunner {
             may_skip,
             is_fixed,
             rules,
+            legacy,
             not_kept,
             doubts,
             raised,
@@ -225,6 +227,7 @@ impl BatchRunner {
         let span = tracing::info_span!("batch", time = %times.last);
         let _entered = span.enter();
         let outputs = BatchOutputs { targets };
+        self.executor.reports.inherited.begin_batch(legacy);
         self.accumulators.iter().for_each(Accumulator::begin_batch);
         // Each batch of the range reads the previous one's changes, so they must stay in memory. The range was
         // planned because they fitted, but the memory limit may have been lowered since.
