@@ -176,6 +176,9 @@ impl<'a, T> Chunks<'a, T> {
     #[doc(hidden)]
     #[cold]
     pub fn failed(&mut self, reason: BoxError, record: impl FnOnce(&BoxError) -> MalformedRecord) -> Result<()> {
+        if reason.is::<super::WrongSetting>() {
+            return Err(Error::configuration(format!("{}: {reason}", record(&reason).origin)));
+        }
         if Error::says_later(&reason) {
             return Err(has_to_wait(record(&reason), reason));
         }

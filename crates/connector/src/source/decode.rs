@@ -59,6 +59,19 @@ pub trait Decode: Send + Sync + 'static {
     }
 }
 
+/// An error of a decoder that concerns a whole column or setting. It stops the pipeline, even one that skips malformed records.
+#[doc(hidden)]
+#[derive(Debug)]
+pub struct WrongSetting(pub String);
+
+impl fmt::Display for WrongSetting {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(&self.0)
+    }
+}
+
+impl std::error::Error for WrongSetting {}
+
 /// Copies the whole record: key, value, headers, timestamp and where it was read.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Raw;

@@ -28,7 +28,7 @@ mod table;
 pub use crate::chunk::{chunk, chunk_len};
 pub use crate::plan::{BlockId, PartitionPosition, Plan, PlanRequest};
 pub use chunks::{Chunks, OnMalformed, without_record};
-pub use decode::{Decode, DecodeWith, Json, Raw, Utf8};
+pub use decode::{Decode, DecodeWith, Json, Raw, Utf8, WrongSetting};
 pub use events::{SourceEvent, SourceEvents};
 pub use inherit::FormerPositions;
 #[doc(hidden)]
