@@ -199,6 +199,12 @@ pub struct SinkStart {
 }
 
 impl SinkStart {
+    /// Returns whether the program has called `accept_changed_program`.
+    #[doc(hidden)]
+    pub fn accepts_change(&self) -> bool {
+        self.shared.get::<AcceptsChange>().0.get().is_some()
+    }
+
     #[doc(hidden)]
     pub fn inherited(&self) -> Arc<crate::Inherited> {
         self.shared.get()
@@ -266,6 +272,11 @@ impl Shared {
         made
     }
 }
+
+/// In [`Shared`]: the program has called `accept_changed_program`.
+#[doc(hidden)]
+#[derive(Debug, Default)]
+pub struct AcceptsChange(pub std::sync::OnceLock<()>);
 
 /// In [`Shared`]: the context stops, so a sink should not wait for its server any longer.
 #[doc(hidden)]

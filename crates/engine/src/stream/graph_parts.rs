@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use millpond_connector::doubt::Doubts;
 use millpond_connector::guard::UserCode;
-use millpond_connector::sink::{Shared, Sink};
+use millpond_connector::sink::{AcceptsChange, Shared, Sink};
 
 use super::{AnyOperator, AnySource, Fingerprint, Output, PartInfo, Readable};
 use crate::exec::Accumulator;
@@ -108,4 +108,23 @@ pub(crate) struct SinkEntry {
     pub(crate) name: Arc<str>,
     pub(crate) sink: UserCode<Box<dyn Sink>>,
     pub(crate) at_least_once: bool,
+}
+
+impl GraphParts {
+    /// Returns whether the program has called `accept_changed_program`.
+    pub(crate) fn accepts_change(&self) -> bool {
+        self.shared_by_sinks.get::<AcceptsChange>().0.get().is_some()
+    }
+}
+
+impl super::Graph<'_> {
+    /// Returns whether the program has called `accept_changed_program`.
+    #[doc(hidden)]
+    pub fn accepts_change(&self) -> bool {
+        self.with_parts(|parts| parts.accepts_change())
+    }
+
+    pub(crate) fn accept_change(&self) {
+        self.with_parts(|parts| _ = parts.shared_by_sinks.get::<AcceptsChange>().0.set(()));
+    }
 }

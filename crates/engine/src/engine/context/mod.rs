@@ -227,6 +227,9 @@ pub(crate) fn described(
     describe: DescribeOnce<'_>,
 ) -> Result<GraphParts> {
     let graph = Graph::new(replace, settings.batch_interval, storage);
+    if settings.accept_changed_program {
+        graph.accept_change();
+    }
     let mut parts = doubts.run(|| describe(&graph).and_then(|()| graph.finish()))?;
     parts.doubts = doubts.clone();
     check_guarantees(&parts)?;
