@@ -16,6 +16,9 @@ impl Sink for StandIn {
     fn describe(&self) -> String {
         "the output of a test".into()
     }
+    fn read_cursor(&mut self, _: &SinkStart) -> Result<Option<Cursor>> {
+        not_replaced()
+    }
     fn fence(&mut self, _: &SinkStart) -> Result<Option<Cursor>> {
         not_replaced()
     }

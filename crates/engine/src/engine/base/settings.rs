@@ -16,7 +16,6 @@ use crate::rate::Backpressure;
 use millpond_connector::cluster::Task;
 use millpond_connector::error::{Error, Result};
 use millpond_connector::files::check_local_path;
-use millpond_connector::time::BatchTime;
 
 /// Number of state shards, and thereby the maximum number of partitions. Not configurable, because no other value would
 /// be better.

@@ -124,7 +124,7 @@ impl Driver {
         if self.clock.stop_is_overdue() {
             return Flow::Break(Some(self.stop_took_too_long()));
         }
-        self.follow_clock()?;
+        self.follow_clock();
         let event = match message {
             Some(message) => self.take(message),
             None => Ok(self.tick()),

@@ -4,7 +4,7 @@ use std::sync::atomic::Ordering;
 
 use millpond_connector::time::BatchTime;
 
-use super::{Driver, Flow};
+use super::Driver;
 use crate::engine::parts::samples::Behind;
 
 impl Driver {
@@ -47,17 +47,11 @@ impl Driver {
     }
 
     /// Follows a step of the wall clock. One forward is like downtime.
-    pub(super) fn follow_clock(&mut self) -> Flow {
+    pub(super) fn follow_clock(&mut self) {
         if let Some(step_ms) = self.clock.follow_wall() {
             tracing::warn!(step_ms, "the clock has stepped forward, and batch time follows it");
-            if self.inputs.missed.needs_every_batch
-                && let Err(error) = self.settings.check_missed_batches(self.machine.planned, self.clock.now_ms())
-            {
-                return Flow::Break(Some(error));
-            }
         }
         self.show_clock();
-        Flow::Continue(())
     }
 
     /// Returns the lead of batch time, if it is more than the last batches of a stop cause.
