@@ -320,6 +320,8 @@ class PostgresSink(Sink):
     None in place of a tuple or an object is NULL in each of its columns. None does not show which these are, so name them: those of
     tuples in `columns`, and those of an object that may be missing in `optional_columns`.
 
+    An upsert resets each column that the sink has ever filled and the record lacks. With `patches`, these columns keep their values.
+
     With `deletes`, and directly after `Table.updates`, an upsert deletes the row of a key that is paired with None.
 
     A `str` for a JSON column must contain JSON. With `json_values`, it becomes a JSON string instead, as a `PostgresSource` has read it.
@@ -333,6 +335,7 @@ class PostgresSink(Sink):
         upsert: str | Sequence[str] | None = None,
         columns: Sequence[str] | None = None,
         optional_columns: Sequence[str] | None = None,
+        patches: bool = False,
         root_certificate: Path | None = None,
         server_timeout: Duration | None = None,
         statement_timeout: Duration | None = None,
@@ -350,6 +353,7 @@ class PostgresSink(Sink):
             "upsert": as_list(upsert),
             "columns": as_list(columns),
             "optional_columns": as_list(optional_columns),
+            "patches": patches,
             "root_certificate": root_certificate and os.fspath(root_certificate),
             "server_timeout": milliseconds(server_timeout, "server_timeout"),
             "statement_timeout": milliseconds(statement_timeout, "statement_timeout"),
