@@ -1,6 +1,6 @@
-//! Another program, or another release, continues an application with two tasks.
+//! Another program continues an application with two tasks.
 
-use std::collections::{BTreeMap, HashMap};
+use std::collections::BTreeMap;
 use std::ops::{Deref, Range};
 use std::time::Duration;
 
@@ -9,7 +9,6 @@ use millpond::prelude::*;
 use millpond::source::PartitionedSource;
 use millpond::{Builder, InCluster, RunningCluster, StateBackend};
 use millpond_connector::cluster::{ClusterStorage, MemoryTasks};
-use millpond_connector::codec;
 use millpond_connector::files::MemoryFiles;
 use millpond_testkit::Collection;
 use tempfile::TempDir;
@@ -204,8 +203,9 @@ fn refused_without_its_shuffle(program: Program) -> Application {
 fn a_shuffle_can_be_removed_when_it_has_run_empty() {
     let app = refused_without_its_shuffle(|pairs| pairs.shuffle("spread"));
     let bypass: Program = |pairs| pairs.clone().filter(|_| false).shuffle("spread").union(pairs);
-    for (round, program) in [(3, bypass), (4, |pairs| pairs)] {
-        let process = app.start(0..2, program, NO_CALLS);
+    let accepted: Calls<'_> = &|builder| builder.accept_changed_program();
+    for (round, program, calls) in [(3, bypass, accepted), (4, |pairs| pairs, NO_CALLS)] {
+        let process = app.start(0..2, program, calls);
         app.write(round);
         until("all clicks", || app.output("out").len() as u64 >= round * KEYS);
         process.stop_gracefully().unwrap();
@@ -266,57 +266,36 @@ fn another_version_is_warned_of_state_that_depends_on_the_key_function_of_a_shuf
 fn keys_cannot_stay_away_from_their_state_but_may_reach_it_through_another_shuffle() {
     let app = Application::stopped(COUNTS);
     app.assert_refuses(|pairs| counted(pairs.per_task(), "counts"), &|builder| builder.removed("counts-keys"), MOVED);
-    app.counts_to(3, |pairs| counted(pairs.shuffle("counts-keys").shuffle("again"), "counts"), NO_CALLS);
+    let again: Program = |pairs| counted(pairs.shuffle("counts-keys").shuffle("again"), "counts");
+    app.counts_to(3, again, &|builder| builder.accept_changed_program());
 }
 
 #[test]
-fn shuffled_records_have_the_old_layout_while_a_member_has_an_old_release() {
+fn other_steps_around_a_shuffle_are_refused_while_records_wait_in_it() {
+    let app = Application::stopped(COUNTS);
+    let filtered: Program = |pairs| COUNTS(pairs.filter(|_| true));
+    app.assert_refuses(filtered, NO_CALLS, "the steps before or after shuffle `counts-keys` have changed");
+    app.counts_to(3, filtered, &|builder| builder.accept_changed_program());
+}
+
+#[test]
+fn a_process_does_not_join_a_living_member_with_an_older_protocol() {
     let app = Application::new(2);
     let members = app.storage.tasks.members(&app.id).unwrap();
-    members.append("member/old", Some(br#"{"version":"old","timeout_ms":3600000,"task_count":2}"#), Duration::ZERO);
-    // This release would sort such a map, and write it with names.
-    let maps: Program = |pairs| {
-        pairs.map(|(key, at)| HashMap::from([(0, key), (1_u8, at)])).gather("all").map(|map| (map[&0], map[&1]))
+    let beat = |timeout_ms: u64| {
+        let heartbeat = format!(r#"{{"address":"pod-7","rules":3,"timeout_ms":{timeout_ms},"task_count":2}}"#);
+        members.append("member/old", Some(heartbeat.as_bytes()), Duration::ZERO);
     };
-    let _writer = app.start(1..2, maps, NO_CALLS);
-    let sent = || {
-        let mut values = Vec::new();
-        let mut keep = |record: millpond_connector::cluster::Shuffled| {
-            values.push(record.value);
-            Ok(())
-        };
-        app.storage.of_task(&app.id, 0).log.read_shuffled("all", &[], &mut keep).unwrap();
-        values
-    };
-    app.write(1);
-    until("records", || !sent().is_empty());
-    for value in sent() {
-        assert_eq!((value.len(), codec::decode::<HashMap<u8, u64>>(&value).unwrap()[&1]), (5, 1));
-    }
-    members.append("member/old", None, Duration::ZERO);
-    until("records with their shape", || {
-        app.write(2);
-        sent().iter().any(|value| value.windows(7).any(|mark| mark == b"\xFF\xC1mshap"))
+    beat(HOUR);
+    std::thread::scope(|scope| {
+        let words = "process pod-7 of this application runs an older version of Millpond";
+        let start = scope.spawn(|| app.assert_refuses(COUNTS, NO_CALLS, words));
+        until("the refusal", || {
+            beat(HOUR);
+            start.is_finished()
+        });
     });
-    let _reader = app.start(0..1, maps, NO_CALLS);
-    app.await_counts(2);
-}
-
-#[test]
-fn a_task_does_not_go_back_to_an_old_release_while_its_owner_stays() {
-    let app = Application::new(2);
-    let (owner, members) = (app.start(0..2, COUNTS, NO_CALLS), app.storage.tasks.members(&app.id).unwrap());
-    let _in_group = app.storage.tasks.join(&app.id, 2).unwrap();
-    let stand_by = |rules: &str| {
-        let heartbeat = format!(r#"{{{rules}"timeout_ms":3600000,"assigned":[1],"roles":{{"1":"standby"}}}}"#);
-        members.append("member/other", Some(heartbeat.as_bytes()), Duration::ZERO);
-    };
-    for count in 1..=8 {
-        stand_by(if count <= 4 { "" } else { r#""rules":2,"# });
-        app.write(count);
-        app.await_counts(count);
-    }
-    assert_eq!(owner.tasks().len(), 2);
-    stand_by(r#""rules":3,"#);
-    until("the handover", || owner.tasks().len() == 1);
+    // It is killed, and its last heartbeat is still valid when the next process starts.
+    beat(1_000);
+    app.counts_to(1, COUNTS, NO_CALLS);
 }

@@ -9,7 +9,6 @@ use millpond::sink::{Cursor, Encoded, Guarantee, Json, Records, Sink, SinkStart,
 use millpond::source::PartitionedSource;
 use millpond::{Builder, ClusterContext, ErrorKind, InCluster, RunningCluster};
 use millpond_connector::cluster::{ClusterStorage, MemberSettings};
-use millpond_connector::rules::Rules;
 use millpond_engine::testing::TestHooks;
 use millpond_testkit::{Collection, ManualClock};
 
@@ -44,9 +43,8 @@ fn single(words: &WordCount, member: MemberSettings) -> Builder<InCluster> {
         .cluster(ClusterStorage { member, count: 1, ..words.storage.clone() })
 }
 
-/// The suffixes of two releases. The second cannot keep the rules of the batches that it finds.
-const RELEASED: &str = " released";
-const CORRECTED: &str = " corrected";
+/// The suffix of a program that uploads no checkpoints.
+const UNSAVED: &str = " unsaved";
 
 /// Starts a process that copies the lines with a suffix. Returns how many it has computed.
 fn copying(
@@ -58,7 +56,7 @@ fn copying(
     let (lines, out, calls) = (words.lines.clone(), out.clone(), Arc::new(AtomicU64::new(0)));
     let counted = calls.clone();
     let mut builder = single(words, member);
-    if [RELEASED, CORRECTED].contains(&suffix) {
+    if suffix == UNSAVED {
         // Every ninth save would be uploaded, and leave nothing to replay.
         builder = builder.test_hooks(TestHooks { unsaved_limit: Some(Duration::MAX), ..TestHooks::default() });
     }
@@ -67,9 +65,6 @@ fn copying(
         let source = graph.source("lines", PartitionedSource::new("lines", move || Ok(lines.clone())).utf8());
         let copy = move |line: String| {
             calls.fetch_add(1, Ordering::Relaxed);
-            if suffix == CORRECTED {
-                Rules::of_batch().cannot_keep("lines now have a suffix");
-            }
             line + suffix
         };
         source.filter(|line| !line.is_empty()).map(copy).sink("out", out.sink());
@@ -86,9 +81,9 @@ fn await_copied(out: &Collection, lines: usize) {
 fn a_follower_computes_without_output_and_takes_over_without_a_replay() {
     let (mut words, out) = (WordCount::new(), Collection::new());
     // Without uploads, the follower begins before the first line however late it starts.
-    let (one, _) = copying(&words, &out, member("one"), RELEASED);
+    let (one, _) = copying(&words, &out, member("one"), UNSAVED);
     await_shares(&[&one], &[1]);
-    let (two, calls) = copying(&words, &out, MemberSettings { followers: 1, ..member("two") }, RELEASED);
+    let (two, calls) = copying(&words, &out, MemberSettings { followers: 1, ..member("two") }, UNSAVED);
     words.write(100);
     until("the follower", || calls.load(Ordering::Relaxed) >= 100);
     assert_eq!(calls.load(Ordering::Relaxed), 100, "the follower has started again");
@@ -99,24 +94,6 @@ fn a_follower_computes_without_output_and_takes_over_without_a_replay() {
     await_copied(&out, 110);
     assert_eq!(calls.load(Ordering::Relaxed), 110);
     two.stop_gracefully().expect("it stops");
-}
-
-#[test]
-fn a_release_that_cannot_keep_a_rule_does_not_follow_but_continues_the_task_after_each_crash() {
-    let (mut words, out) = (WordCount::new(), Collection::new());
-    words.write(1);
-    let (one, _) = copying(&words, &out, member("one"), RELEASED);
-    await_copied(&out, 1);
-    let (two, calls) = copying(&words, &out, MemberSettings { followers: 1, ..member("two") }, CORRECTED);
-    until("a follower that starts again", || calls.load(Ordering::Relaxed) > 1);
-    one.stop().expect("it stops");
-    words.write(10);
-    await_copied(&out, 11);
-    two.stop().expect("it stops");
-    let (three, _) = copying(&words, &out, member("three"), CORRECTED);
-    words.write(10);
-    await_copied(&out, 21);
-    three.stop_gracefully().expect("it stops");
 }
 
 #[test]
@@ -208,7 +185,7 @@ fn an_owner_continues_after_the_late_fence_of_a_process_that_has_lost_the_task()
 fn cl14_another_program_gets_a_last_checkpoint_even_if_it_claims_the_same_version() {
     for (program_version, follows) in [(Some("new".to_owned()), false), (None, true)] {
         let (mut words, out) = (WordCount::new(), Collection::new());
-        let (one, _) = copying(&words, &out, member("one"), RELEASED);
+        let (one, _) = copying(&words, &out, member("one"), UNSAVED);
         words.write(100);
         await_copied(&out, 100);
         let (two, calls) =

@@ -302,7 +302,7 @@ fn a_shuffle_does_not_make_the_results_of_single_tasks_complete() {
 #[test]
 fn the_results_of_single_tasks_may_be_shuffled_and_combined_again() {
     let pipelines: [fn(Pairs<'_>) -> Pairs<'_>; 6] = [
-        |pairs| totals(sums(pairs).map(|(key, sum)| (key.to_lowercase(), sum)).shuffle("s")),
+        |pairs| totals(sums(pairs.per_task()).map(|(key, sum)| (key.to_lowercase(), sum)).shuffle("s")),
         |pairs| sums(sums(pairs).shuffle("s")),
         |pairs| totals(sums(pairs).shuffle("s")).filter(|(_, total)| *total >= 10),
         |pairs| sums(pairs).shuffle("s").reduce_by_key_and_window("recent", |a, b| a + b, seconds(2), seconds(1)),
@@ -316,24 +316,25 @@ fn the_results_of_single_tasks_may_be_shuffled_and_combined_again() {
 }
 
 #[test]
-fn a_shuffle_that_may_change_results_is_warned_of_with_the_line_to_add() {
-    let warnings = crate::event_hard_cases::Warnings::listen();
-    let opened = opened(|lines| {
-        let source = || PartitionedSource::new("lines", || Ok(Lines::default())).utf8();
-        let everywhere = |name| lines.graph().source_for_every_task(name, source()).map(|line| (line, 1));
-        everywhere("shuffled-rules").shuffle("a").print();
-        everywhere("gathered-rules").gather("b").print();
-        everywhere("accepted-rules").per_task().shuffle("c").print();
-        let ones = lines.graph().source("squared-lines", source()).map(|line| (line, 1));
-        totals(sums(ones).map_values(|sum| sum * sum).shuffle("d")).print();
-        lines.print();
-    });
-    assert!(opened.is_ok(), "{opened:?}");
-    let warns = |name| warnings.of("").iter().any(|warning| warning.contains(name) && warning.contains(".per_task()"));
-    assert_eq!(
-        ["shuffled-rules", "gathered-rules", "accepted-rules", "squared-lines"].map(warns),
-        [true, true, false, true]
-    );
+fn a_shuffle_that_would_change_results_is_refused_with_the_line_to_add() {
+    fn everywhere(lines: DStream<'_, String>) -> Pairs<'_> {
+        let source = PartitionedSource::new("lines", || Ok(Lines::default())).utf8();
+        lines.clone().print();
+        lines.graph().source_for_every_task("rules", source).map(|line| (line, 1))
+    }
+    let repeated = "every task of this cluster reads all of `rules`";
+    for (error, words) in [
+        (refused(|lines| everywhere(lines).shuffle("s").print()), repeated),
+        (refused(|lines| everywhere(lines).gather("s").print()), repeated),
+        (
+            refused(|lines| totals(sums(lines.map(|line| (line, 1))).map_values(|sum| sum * sum).shuffle("s")).print()),
+            "gets what `lines.map.reduce_by_key` has combined in each task",
+        ),
+        (refused(|lines| lines.publish(&millpond::Feed::new(1))), "miss the results that other processes compute"),
+    ] {
+        assert!(error.contains(words) && error.contains(".per_task()"), "{error}");
+    }
+    opened(|lines| everywhere(lines).per_task().shuffle("s").print()).unwrap();
 }
 
 #[test]

@@ -11,7 +11,6 @@ use millpond::source::{
 };
 use millpond::{BatchTime, Error, ErrorKind, Result};
 use millpond_connector::clock::SystemClock;
-use millpond_connector::doubt::{Doubts, Edition};
 use millpond_connector::log::{BatchLog, BlockLog, Budget, Done, LogEntry, MemoryBatchLog};
 use millpond_kafka::{Decode, KafkaSource};
 
@@ -284,9 +283,4 @@ pub(crate) fn expect_error<T>(result: Result<T>) -> Error {
         Ok(_) => panic!("an error was expected"),
         Err(error) => error,
     }
-}
-
-/// Calls a connector as a program with edition 2 does.
-pub(crate) fn in_edition<T>(call: impl FnOnce() -> Result<T>) -> Result<T> {
-    Doubts::new(Edition { number: 2, ..Edition::default() }).run(call)
 }

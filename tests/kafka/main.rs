@@ -5,10 +5,7 @@ mod backlog;
 mod batch_ranges;
 mod changed_pipelines;
 mod cluster_pipelines;
-mod doubts;
 mod event_time;
-#[path = "../doubts/harness.rs"]
-mod harness;
 mod hosted;
 mod input;
 mod java;
@@ -38,6 +35,7 @@ mod source_starts;
 mod table_copy;
 mod tables;
 mod threads;
+mod topic_settings;
 mod whole_records;
 
 /// Not a test: the program of the processes that the tests start and kill.

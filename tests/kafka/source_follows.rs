@@ -8,7 +8,7 @@ use millpond_connector::log::Budget;
 use millpond_kafka::{KafkaSource, Utf8};
 
 use crate::admin;
-use crate::input::{Input, expect_error, in_edition};
+use crate::input::{Input, expect_error};
 
 fn brokers() -> &'static str {
     KafkaBroker::shared().bootstrap_servers()
@@ -67,15 +67,10 @@ fn a_follower_reports_lost_records_with_advice_that_a_cluster_allows() {
 }
 
 #[test]
-fn the_edition_refuses_a_compacted_topic_at_each_start_unless_the_program_has_chosen() {
+fn a_cluster_refuses_a_topic_that_is_compacted_early_unless_the_program_accepts_a_loss() {
     let eager = topic(1, &[("cleanup.policy", "compact"), ("min.compaction.lag.ms", "1000")]);
-    let alone = || KafkaSource::subscribe(brokers(), [&eager]).utf8();
-    in_edition(|| Input::start(source(&eager).on_data_loss(DataLoss::Skip))).unwrap();
-    in_edition(|| Input::start(alone().keep_records_in_log())).unwrap();
-    for (next, expected) in [(source(&eager), "lag.ms=1000"), (alone(), "keep_records_in_log")] {
-        let mut first = Input::start(alone()).unwrap();
-        first.plan().unwrap();
-        let error = expect_error(in_edition(|| first.crash(next)));
-        assert!(error.kind() == ErrorKind::Configuration && error.to_string().contains(expected), "{error}");
-    }
+    let mut first = Input::start(source(&eager).on_data_loss(DataLoss::Skip)).unwrap();
+    first.plan().unwrap();
+    let error = expect_error(first.crash(source(&eager)));
+    assert!(error.kind() == ErrorKind::Configuration && error.to_string().contains("lag.ms=1000"), "{error}");
 }

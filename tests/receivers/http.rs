@@ -12,7 +12,6 @@ use millpond::source::DataLoss;
 use millpond_chaos::{LIMIT, wait_until};
 
 use crate::Copy;
-use crate::harness::three_ways;
 
 /// Returns the URL of a server, and its requests with their connections.
 fn server() -> (String, Receiver<(String, TcpStream)>) {
@@ -158,14 +157,17 @@ fn wrong_credentials_stop_the_start_and_are_retried_later() {
 #[test]
 fn a_large_event_is_skipped_once_or_stops_the_pipeline() {
     let answers = [events(&format!("data: {}\nid: 1\n\n", "x".repeat(4 << 20)))];
-    Copy::new().fails(scripted(&answers).0.on_large_record(DataLoss::Stop).utf8(), "larger than 3 MiB");
+    Copy::new().fails(scripted(&answers).0.utf8(), "larger than 3 MiB");
     let (source, ids) = scripted(&answers);
-    read_to_end(source, &[]);
+    read_to_end(source.on_large_record(DataLoss::Skip), &[]);
     assert_eq!(Vec::from_iter(ids), ["", "1"]);
 }
 
 #[test]
-fn doubt_unknown_position() {
-    let run = |way| Copy::new().run(way, scripted(&[ok("text/plain", "1\n"), ok("text/plain", "3\n")]).0.utf8(), 2);
-    assert_eq!(three_ways(Doubt::UNKNOWN_POSITION, "records", 1, run).0, ["1", "3"]);
+fn a_reconnection_without_an_id_is_counted() {
+    let copy = Copy::new();
+    let running = copy.start(scripted(&[ok("text/plain", "1\n"), ok("text/plain", "3\n")]).0.utf8());
+    copy.wait_for(&["1", "3"]);
+    assert!(running.doubts().iter().any(|counted| counted.doubt == Doubt::UNKNOWN_POSITION));
+    copy.finish(running, &["1", "3"]);
 }

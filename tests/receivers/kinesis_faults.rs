@@ -209,11 +209,11 @@ fn a_large_record_is_skipped_or_stops_the_pipeline_until_the_limit_is_raised() {
         answer
     });
     let copy = Copy::new();
-    let running = copy.start(source.clone().utf8());
+    let running = copy.start(source.clone().on_large_record(DataLoss::Skip).utf8());
     wait_for_lost(&running, 1);
     copy.finish(running, &["2"]);
 
-    let (copy, strict) = (Copy::new(), source.on_large_record(DataLoss::Stop));
+    let (copy, strict) = (Copy::new(), source);
     copy.fails(strict.clone().utf8(), "has 4200000 bytes");
     copy.finish(copy.start(strict.record_limit_bytes(usize::MAX).utf8()), &[&"x".repeat(4_200_000), "2"]);
 }

@@ -1,8 +1,6 @@
 //! Sources that receive from real servers: each record arrives, and is acknowledged only once it is in the log.
 
 mod flume;
-#[path = "../doubts/harness.rs"]
-mod harness;
 mod http;
 mod kinesis;
 mod kinesis_faults;
@@ -18,8 +16,6 @@ use millpond::source::{OwnedRecord, Receiver, ReceiverHandle, ReceiverSource};
 use millpond_chaos::{LIMIT, wait_until};
 use millpond_connector::clock::{Clock, SystemClock};
 use tempfile::TempDir;
-
-use crate::harness::Way;
 
 /// Collects what a source reports.
 #[derive(Clone, Default)]
@@ -72,37 +68,22 @@ impl Copy {
     }
 
     fn start<R: Receiver>(&self, source: ReceiverSource<R, String>) -> Running {
-        self.try_start(Way::Without, source).unwrap()
+        self.try_start(source).unwrap()
     }
 
-    fn try_start<R: Receiver>(&self, way: Way, source: ReceiverSource<R, String>) -> millpond::Result<Running> {
+    fn try_start<R: Receiver>(&self, source: ReceiverSource<R, String>) -> millpond::Result<Running> {
         let builder = StreamingContext::builder("copy").directory(self.0.path().join("pond")).listener(self.1.clone());
-        let context = way.apply(builder).batch_interval(Duration::from_millis(50)).open(|graph| {
+        let context = builder.batch_interval(Duration::from_millis(50)).open(|graph| {
             graph.source("records", source).sink("out", FileSink::text(self.0.path().join("out")));
             Ok(())
         });
         context?.start()
     }
 
-    /// Runs until there are this many records in all. Returns the doubts and the records.
-    fn run<R: Receiver>(
-        &self,
-        way: Way,
-        source: ReceiverSource<R, String>,
-        count: usize,
-    ) -> millpond::Result<(Vec<millpond::RaisedDoubt>, Vec<String>)> {
-        let running = self.try_start(way, source)?;
-        let is_done = || running.await_termination_for(milliseconds(20)).is_err() || self.records().len() >= count;
-        wait_until(LIMIT, "the records", || Ok(is_done().then_some(()))).unwrap();
-        running.stop_gracefully().map(|()| (running.doubts(), self.records()))
-    }
-
     /// Expects that the source stops the pipeline with this text.
     fn fails<R: Receiver>(&self, source: ReceiverSource<R, String>, expected: &str) {
-        let error = self
-            .try_start(Way::Without, source)
-            .and_then(|running| running.await_termination_for(LIMIT))
-            .expect_err(expected);
+        let error =
+            self.try_start(source).and_then(|running| running.await_termination_for(LIMIT)).expect_err(expected);
         assert!(error.to_string().contains(expected), "{error}");
     }
 

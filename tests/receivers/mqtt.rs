@@ -3,12 +3,10 @@
 use std::process::Command;
 use std::time::Duration;
 
-use millpond::Doubt;
 use millpond::receivers::MqttSource;
 use millpond::source::DataLoss;
 use millpond_chaos::{LIMIT, Link, MosquittoBroker, wait_until};
 
-use crate::harness::{Way, three_ways};
 use crate::{Copy, wait_for_lost};
 
 #[test]
@@ -122,7 +120,7 @@ fn a_full_queue_of_the_broker_drops_messages_and_no_client_can_tell() {
     let broker = MosquittoBroker::start_with("max_queued_messages 2").unwrap();
     let copy = subscribed(&broker, &["a"]);
     broker.publish("a", &["1", "2", "3", "4"]).unwrap();
-    let running = copy.start(source(&broker, &["a"]).on_data_loss(DataLoss::Stop).utf8());
+    let running = copy.start(source(&broker, &["a"]).utf8());
     copy.wait_for(&["first", "1", "2"]);
     broker.publish("a", &["5"]).unwrap();
     copy.finish(running, &["first", "1", "2", "5"]);
@@ -134,9 +132,9 @@ fn a_lost_session_stops_every_start_until_it_is_accepted() {
     let broker = MosquittoBroker::start().unwrap();
     retain(&broker, "a", "second");
     for _ in 0..2 {
-        copy.fails(source(&broker, &["a"]).on_data_loss(DataLoss::Stop).utf8(), "has lost the session");
+        copy.fails(source(&broker, &["a"]).utf8(), "has lost the session");
     }
-    let running = copy.start(source(&broker, &["a"]).utf8());
+    let running = copy.start(source(&broker, &["a"]).on_data_loss(DataLoss::Skip).utf8());
     wait_for_lost(&running, 1);
     copy.finish(running, &["first", "second"]);
 }
@@ -147,7 +145,8 @@ fn an_empty_session_from_a_failed_attempt_gets_its_subscriptions() {
     let broker = MosquittoBroker::start().unwrap();
     let link = Link::to(broker.port()).unwrap();
     link.lose_answer(b"MQTT");
-    let running = copy.start(MqttSource::subscribe(format!("mqtt://127.0.0.1:{}", link.port()), "pond", ["a"]).utf8());
+    let source = MqttSource::subscribe(format!("mqtt://127.0.0.1:{}", link.port()), "pond", ["a"]);
+    let running = copy.start(source.on_data_loss(DataLoss::Skip).utf8());
     wait_until(LIMIT, "a message", || {
         broker.publish("a", &["again"]).unwrap();
         Ok((copy.records().len() > 1).then_some(()))
@@ -158,16 +157,13 @@ fn an_empty_session_from_a_failed_attempt_gets_its_subscriptions() {
 }
 
 #[test]
-fn doubt_unreliable_subscription() {
-    three_ways(Doubt::UNRELIABLE_SUBSCRIPTION, "records", 1, |way| {
-        let (broker, copy) = (MosquittoBroker::start_with("max_qos 0").unwrap(), Copy::new());
-        let running = copy.try_start(way, source(&broker, &["a"]).utf8())?;
-        if way == Way::With {
-            running.await_termination_for(LIMIT)?;
-        }
-        copy.wait_for_report("grants only quality of service 0 for a");
-        running.stop_gracefully().map(|()| (running.doubts(), ()))
-    });
+fn a_subscription_that_can_lose_messages_stops_the_pipeline_until_it_is_accepted() {
+    let (broker, copy) = (MosquittoBroker::start_with("max_qos 0").unwrap(), Copy::new());
+    copy.fails(source(&broker, &["a"]).utf8(), "grants only quality of service 0 for a");
+    let copy = Copy::new();
+    let running = copy.start(source(&broker, &["a"]).on_data_loss(DataLoss::Skip).utf8());
+    copy.wait_for_report("grants only quality of service 0 for a");
+    running.stop_gracefully().unwrap();
 }
 
 #[test]
@@ -184,50 +180,17 @@ fn a_large_message_that_stops_the_pipeline_stays_with_the_broker() {
     let broker = MosquittoBroker::start().unwrap();
     let copy = subscribed(&broker, &["a"]);
     broker.publish("a", &[&"x".repeat(3 << 20), "small"]).unwrap();
-    copy.fails(source(&broker, &["a"]).on_large_record(DataLoss::Stop).utf8(), "larger than 3 MiB");
-    let running = copy.start(source(&broker, &["a"]).utf8());
+    copy.fails(source(&broker, &["a"]).utf8(), "larger than 3 MiB");
+    let running = copy.start(source(&broker, &["a"]).on_large_record(DataLoss::Skip).utf8());
     wait_for_lost(&running, 1);
     copy.finish(running, &["first", "small"]);
 }
 
 #[test]
-fn doubt_large_record() {
-    let run = |way| {
-        let broker = MosquittoBroker::start().unwrap();
-        let copy = subscribed(&broker, &["a"]);
-        broker.publish("a", &[&"x".repeat(3 << 20), "small"]).unwrap();
-        copy.run(way, source(&broker, &["a"]).utf8(), 2).inspect_err(|_| {
-            let chosen = source(&broker, &["a"]).on_large_record(DataLoss::Skip);
-            assert_eq!(copy.run(way, chosen.utf8(), 2).unwrap().0, []);
-        })
-    };
-    assert_eq!(three_ways(Doubt::LARGE_RECORD, "records", 1, run).0, ["first", "small"]);
-}
-
-#[test]
-fn doubt_lost_session() {
-    let run = |way| {
-        let (copy, broker) =
-            (subscribed(&MosquittoBroker::start().unwrap(), &["a"]), MosquittoBroker::start().unwrap());
-        retain(&broker, "a", "second");
-        copy.run(way, source(&broker, &["a"]).utf8(), 2)
-    };
-    assert_eq!(three_ways(Doubt::LOST_SESSION, "records", 1, run).0, ["first", "second"]);
-}
-
-#[test]
-fn doubt_unsubscribed_messages() {
-    let run = |way| {
-        let broker = MosquittoBroker::start().unwrap();
-        let copy = subscribed(&broker, &["a", "old"]);
-        broker.publish("old", &["1", "2"]).unwrap();
-        broker.publish("a", &["last"]).unwrap();
-        copy.run(way, source(&broker, &["a"]).utf8(), 2).inspect_err(|_| {
-            assert_eq!(
-                copy.run(way, source(&broker, &["a", "old"]).utf8(), 4).unwrap().1[..4],
-                ["first", "1", "2", "last"]
-            );
-        })
-    };
-    assert_eq!(three_ways(Doubt::UNSUBSCRIBED_MESSAGES, "records", 2, run).0, ["first", "last"]);
+fn the_queued_messages_of_a_removed_topic_are_not_read() {
+    let broker = MosquittoBroker::start().unwrap();
+    let copy = subscribed(&broker, &["a", "old"]);
+    broker.publish("old", &["1", "2"]).unwrap();
+    broker.publish("a", &["last"]).unwrap();
+    copy.finish(copy.start(source(&broker, &["a"]).utf8()), &["first", "last"]);
 }

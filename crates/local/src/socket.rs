@@ -7,7 +7,6 @@ use std::thread::JoinHandle;
 use std::time::Duration;
 
 use super::receiver::{RawValues, Receiver, ReceiverHandle, ReceiverSource};
-use millpond_connector::doubt::Doubt;
 use millpond_connector::error::Result;
 use millpond_connector::source::OwnedRecord;
 
@@ -19,8 +18,8 @@ const SHOWN: usize = 1024;
 /// Reads lines of text from a TCP server.
 ///
 /// Connects when the context starts. If a connection is refused or closed, the source reports it and reconnects after a
-/// [delay](ReceiverSource::restart_delay). Lines that are too long or cannot be decoded never stop the pipeline, because
-/// they cannot be received again: they are skipped and counted, unless the program reads them as a second stream.
+/// [delay](ReceiverSource::restart_delay). A line that is too long or cannot be decoded is malformed. It stops the
+/// pipeline, unless the program [skips](ReceiverSource::skip_malformed) such lines, or reads them as a second stream.
 ///
 /// Lines are written to the log within one block interval (200 ms). A crash before that loses them. So does a server
 /// that sends while the source is not connected.
@@ -45,12 +44,12 @@ impl ReceiverSource<SocketReceiver, String> {
             connection: Arc::default(),
             reader: None,
         };
-        ReceiverSource::raw(receiver).utf8().of_kind("socket").identity(address).skip_with(Some(Doubt::MALFORMED_LINES))
+        ReceiverSource::raw(receiver).utf8().of_kind("socket").identity(address).of_lines()
     }
 }
 
 impl<T> ReceiverSource<SocketReceiver, T> {
-    /// Maximum length of a line in bytes. Longer lines are skipped and counted. Default: 1 MiB.
+    /// Maximum length of a line in bytes. Longer lines are malformed. Default: 1 MiB.
     pub fn line_limit_bytes(self, bytes: usize) -> Self {
         self.change_receiver(|receiver| receiver.line_limit_bytes = bytes)
     }
@@ -335,9 +334,9 @@ mod tests {
     }
 
     #[test]
-    fn lines_that_are_no_utf8_or_too_long_are_counted_and_never_a_stop() {
+    fn lines_that_are_no_utf8_or_too_long_are_malformed() {
         let (listener, address) = listen();
-        let mut world = world(SocketSource::connect(address).line_limit_bytes(10));
+        let mut world = world(SocketSource::connect(address).line_limit_bytes(10).skip_malformed());
         let mut server = accept(&listener);
         server.write_all(b"good\r\nb\xFFd\n0123456789\r\n0123456789a\n\n").unwrap();
         server.write_all(&[b'x'; 300_000]).unwrap();
@@ -347,6 +346,18 @@ mod tests {
         let collected = world.batch(1000);
         assert_eq!(collected.records, ["good", "0123456789", "", "last"]);
         assert_eq!(collected.skipped, 3);
+    }
+
+    #[test]
+    fn a_malformed_line_fails_its_batch_by_default() {
+        let (listener, address) = listen();
+        let mut world = world(SocketSource::connect(address));
+        accept(&listener).write_all(b"b\xFFd\n").unwrap();
+        world.next_error();
+        let request = PlanRequest { time: BatchTime::from_ms(1000), ..PlanRequest::default() };
+        let plan = world.source.plan(&request).unwrap();
+        let error = collect(&mut world.source, &plan).map(drop).unwrap_err();
+        assert_eq!(error.kind(), millpond_connector::ErrorKind::Program, "{error}");
     }
 
     #[test]

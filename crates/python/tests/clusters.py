@@ -27,11 +27,10 @@ class Site:
         options = {"only": range(tasks), "handover_timeout": 100} | options
         return mp.Cluster(self.brokers, checkpoints=self.store(suffix), tasks=tasks, **options)
 
-    def app(self, tasks, disk="disk", suffix="", edition=2, stop_seconds=100, **options):
+    def app(self, tasks, disk="disk", suffix="", stop_seconds=100, **options):
         return mp.StreamingContext(
             self.name + suffix,
             directory=self.place / (disk + suffix),
-            edition=edition,
             batch_interval=0.2,
             checkpoint_interval=1,
             partitions=1,

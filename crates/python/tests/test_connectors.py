@@ -277,15 +277,6 @@ def test_a_cluster_gets_past_deleted_input_as_its_error_advises(brokers, start):
     start(advised, brokers, "trimmed", "new").until("a count", lambda: (b"next", b"1") in reader.read())
 
 
-def test_a_new_cluster_reads_input_that_is_compacted_at_once_with_a_doubt(brokers, start):
-    create(brokers, "eager-in", "eager-out", partitions=1, settings={"cleanup.policy": "compact"})
-    member, producer = start(MEMBER, brokers, "eager", "new"), Producer({"bootstrap.servers": brokers})
-    member.says("topic eager-in is compacted with min.compaction.lag.ms=0")
-    producer.produce("eager-in", "tea", key="key")
-    assert producer.flush(60) == 0
-    member.says("saw tea.")
-
-
 def test_a_co_partitioned_topic_needs_no_shuffle_and_is_read_from_when_the_cluster_is_ready(brokers, tmp_path):
     create(brokers, "keyed-in", "keyed-out")
     cluster = mp.Cluster(brokers, tasks=2, only=range(2), checkpoints=str(tmp_path / "store"))

@@ -52,7 +52,7 @@ import json, sys
 import millpond as mp
 brokers, name, version = sys.argv[1:]
 cluster = mp.Cluster(brokers, checkpoints="store", tasks=2, only=range(2), program_version=version)
-app = mp.StreamingContext(name, directory=version, edition=2, batch_interval=0.2, checkpoint_interval=600, cluster=cluster)
+app = mp.StreamingContext(name, directory=version, batch_interval=0.2, checkpoint_interval=600, cluster=cluster)
 words = app.source("in", mp.KafkaSource(brokers, f"{name}-in"))
 for state in ["counts", "added"][: int(version)]:
     counts = words.running_count(state).map(lambda pair, state=state: (state, json.dumps(pair)))
@@ -96,7 +96,7 @@ def test_records_in_a_shuffle_are_finished_by_the_version_that_has_sent_them(sit
     with version(old, only=range(1, 2)).start() as running:
         site.results(running, 8, "read")
     for new, sink in (moved, "out"), (revised, "out"), (lambda euros: old(euros).map_values(abs).revision(2), "renamed"):
-        with pytest.raises(mp.ConfigurationError, match="changed_steps"), version(new, sink).start() as running:
+        with pytest.raises(mp.ConfigurationError, match="steps before or after shuffle `by-key`"), version(new, sink).start() as running:
             site.results(running, 8)
     produce(site.brokers, site.input, KEYS)
     with version(old, draining=True).start() as running:
@@ -250,7 +250,7 @@ def test_such_a_version_neither_fences_nor_ends_the_old_one(site, tasks):
         assert site.results(old, 2) == [1, 2]
 
 
-def test_changed_relay(site):
+def test_a_receiver_leaves_its_topic_only_if_the_change_is_accepted(site):
     def run(app, topic, numbers, count):
         def receive(position):
             return (([number], number + 1) for number in range(position or 0, numbers))
@@ -258,20 +258,21 @@ def test_changed_relay(site):
         site.write(app.source("in", mp.ReceiverSource(receive, through=topic and mp.KafkaTopic(site.brokers, topic))))
         with app.start() as running:
             site.results(running, count)
-        return {(raised.doubt, raised.is_allowed) for raised in running.doubts()}
 
     create(site.brokers, other := f"{site.name}-other")
     run(site.app(1), site.input, 1, 1)
     rescaled = site.app(2, suffix="-by2")
     rescaled.rescale_from(site.name, site.cluster(1))
     for app, topic in (rescaled, other), (site.app(1), other), (site.app("directory"), None):
-        with pytest.raises(mp.ConfigurationError, match=f"changed_relay.*{site.input}"):
+        with pytest.raises(mp.ConfigurationError, match="Records that wait there would be lost"):
             run(app, topic, 2, 2)
-    assert run(site.app(1), site.input, 2, 2) == set() and site.read() == [0, 1]
-    assert run(site.app(1, edition=1), other, 2, 4) == {("changed_relay", False)}
-    allowing = site.app("directory")
-    allowing.allow("changed_relay", "in")
-    assert run(allowing, None, 2, 6) == {("changed_relay", True)} and site.read() == [0, 1] * 3
+    run(site.app(1), site.input, 2, 2)
+    assert site.read() == [0, 1]
+    for tasks, topic, count in (1, other, 4), ("directory", None, 6):
+        app = site.app(tasks)
+        app.accept_changed_program()
+        run(app, topic, 2, count)
+    assert site.read() == [0, 1] * 3
 
 
 def test_a_store_does_not_begin_empty_in_the_place_of_a_cluster(site):

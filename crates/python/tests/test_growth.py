@@ -24,7 +24,6 @@ def test_a_postgres_source_continues_its_slot_and_its_table(site, postgres):
     psql(postgres, "CREATE TABLE payments (id serial PRIMARY KEY)")
     for stage, (tasks, app) in enumerate(site.growing("directory", "store", 1, 2, 3), 1):
         psql(postgres, "INSERT INTO payments SELECT FROM generate_series(1, 10)")
-        app.allow("split_transactions", "payments")
         changes = app.source("payments", mp.PostgresSource(postgres, "payments", through=site.through(tasks)))
         site.write(changes.filter(lambda change: change.kind in ("copied", "insert")).map(lambda change: change.row["id"]))
         site.write(changes.as_table("table").updates().map(lambda pair: pair[0]), "rows")
@@ -32,23 +31,6 @@ def test_a_postgres_source_continues_its_slot_and_its_table(site, postgres):
             for name in "out", "rows":
                 assert sorted(site.results(running, 10 * stage, name)) == [*range(1, 10 * stage + 1)]
     assert psql(postgres, "SELECT count(*) FROM pg_replication_slots") == ["1"]
-
-
-def test_split_transactions(site, postgres):
-    psql(postgres, "CREATE TABLE payments (id serial PRIMARY KEY)")
-    for stage, (tasks, app) in enumerate(site.growing("store", 1, edition=1), 1):
-        psql(postgres, "INSERT INTO payments DEFAULT VALUES")
-        changes = app.source("payments", mp.PostgresSource(postgres, "payments", through=site.through(tasks)))
-        site.write(changes.filter(lambda change: change.kind in ("copied", "insert")).map(lambda change: change.row["id"]))
-        with app.start() as running:
-            site.results(running, stage)
-            assert ("split_transactions" in [raised.doubt for raised in running.doubts()]) == (stage == 2)
-    for tasks in 1, 2:
-        app = site.app(tasks, suffix=f"-by{tasks}", only=range(tasks - 1, tasks))
-        site.write(app.source("payments", mp.PostgresSource(postgres, "payments", through=site.through(tasks))).map(str))
-        with pytest.raises(mp.ConfigurationError, match="split_transactions") as raised:
-            app.start()
-        assert raised.value.exit_code == 78
 
 
 def test_a_channel_keeps_its_name_and_its_ids(site):
@@ -146,21 +128,21 @@ def joining(site, app, on=int, name="join"):
     return app
 
 
-@pytest.mark.parametrize(("edition", "stages"), [(1, [1]), (2, [1, 3, 2])])
-def test_a_join_of_tables_grows_without_a_word_about_its_own_parts(site, edition, stages):
-    for stage, (_, app) in enumerate(site.growing("directory", *stages, edition=edition), 1):
+@pytest.mark.parametrize("stages", [[1], [1, 3, 2]])
+def test_a_join_of_tables_grows_without_a_word_about_its_own_parts(site, stages):
+    for stage, (_, app) in enumerate(site.growing("directory", *stages), 1):
         produce(site.brokers, site.input, [f"orders {id} {id % 5}" for id in range(10 * stage - 10, 10 * stage)])
         produce(site.brokers, site.input, [f"shops {id} v{stage}" for id in range(5)])
         expected = {id: [str(id % 5), f"v{stage}"] for id in range(10 * stage)}
         with joining(site, app).start() as running:
             site.until(running, lambda rows, expected=expected: dict(rows) == expected)
-    app = joining(site, site.app(stages[-1], suffix="-r3" if edition == 2 else "", edition=edition), name="sales")
+    app = joining(site, site.app(stages[-1], suffix="-r3" if len(stages) > 1 else ""), name="sales")
     app.renamed("join", "sales")
     produce(site.brokers, site.input, ["shops 0 renamed"])
     with app.start() as running:
         site.until(running, lambda rows: dict(rows)[0] == ["0", "renamed"])
-    if edition == 1:
-        app = joining(site, site.app(1, edition=1), name="anew")
+    if stages == [1]:
+        app = joining(site, site.app(1), name="anew")
         app.removed("sales")
         produce(site.brokers, site.input, ["shops 0 anew"])
         with app.start() as running:
@@ -313,7 +295,6 @@ def test_events_may_be_filtered_and_changed_between_their_shuffle_and_their_stat
         return key, state.get()
 
     for stage, (_, app) in enumerate(site.growing(1, 2), 1):
-        app.allow("late_records", "counts")
         lines = app.source("in", site.source()).event_time(
             "times", lambda line: int(line[1:]), out_of_orderness=0, idle_after=None
         )

@@ -57,7 +57,7 @@ def test_a_cluster_runs_with_one_token_the_ca_of_the_environment_and_no_tuning(s
 def test_the_check_and_the_start_name_what_is_missing(secure_kafka, tmp_path):
     create(secure_kafka["brokers"], "checked-in", "checked.millpond-tasks")
     kafka = mp.KafkaConnection(properties=secure_kafka["files"] + "client.properties", own_topic_settings={"retention.bytes": 7})
-    app = copying(kafka, "checked", tmp_path, edition=2, cluster=mp.Cluster(kafka, checkpoints=str(tmp_path / "store"), tasks=2))
+    app = copying(kafka, "checked", tmp_path, cluster=mp.Cluster(kafka, checkpoints=str(tmp_path / "store"), tasks=2))
     needs = app.check()
     assert [need.command.split("--topic ")[1] for need in needs.missing] == [
         "checked-out",
@@ -65,7 +65,7 @@ def test_the_check_and_the_start_name_what_is_missing(secure_kafka, tmp_path):
     ]
     assert "User:pond --operation Write --transactional-id checked- --resource-pattern-type prefixed" in str(needs)
     assert "--config retention.bytes=7" in str(needs)
-    with pytest.raises(mp.ConfigurationError, match=r"(?s)unsafe_own_topic.*own_topic_settings.*MISSING: topic checked-out"):
+    with pytest.raises(mp.ConfigurationError, match=r"(?s)corrects that.*own_topic_settings.*MISSING: topic checked-out"):
         app.start()
 
 

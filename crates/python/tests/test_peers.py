@@ -34,10 +34,6 @@ def newest(app, channel):
     return channel
 
 
-def doubts(running):
-    return {raised.doubt for raised in running.doubts()}
-
-
 @pytest.mark.parametrize("by_key", [True, False])
 def test_pushes_keep_their_order_and_any_process_reads_them_once_they_are_processed(site, by_key):
     keys = range(20)
@@ -54,7 +50,6 @@ def test_pushes_keep_their_order_and_any_process_reads_them_once_they_are_proces
         for task, (running, state) in enumerate(zip(both, states, strict=True)):
             assert [asyncio.run(state.get_async(key)) for key in (*keys, 99)] == [*range(1, 21), None]
             assert running.tasks() == [task] and len(running.status()["members"]) == 2
-            assert doubts(running) == {"mixed_read"}
             until("the checkpoints", lambda state=state: sorted(state.items()) == [(key, key + 1) for key in keys])
             assert state.top(1) == [(19, 20)] and [len(state.items(limit)) for limit in (0, 1, 19)] == [0, 1, 19]
         assert {tuple(state.owner_of(key) for state in states) for key in keys} == {(None, "pod-0"), ("pod-1", None)}
@@ -111,7 +106,7 @@ def test_the_keys_of_one_task_are_read_from_one_batch(site):
         while not pushing.done():
             assert sum(filter(None, state.get_many(range(200)))) == 0
         pushing.result()
-        assert state.get(0) == 8 and not doubts(running)
+        assert state.get(0) == 8
 
 
 def test_a_process_with_another_token_gets_no_answer(site):
@@ -131,21 +126,21 @@ def test_a_process_with_another_token_gets_no_answer(site):
         until("the advice", lambda: "same token" in refusal())
 
 
-def test_what_a_cluster_cannot_promise_is_refused_or_doubted(site):
-    def feeding(edition):
-        app = site.app(2, edition=edition)
-        app.source("in", mp.Channel(through=site.through())).publish(mp.Feed())
+def test_what_a_cluster_cannot_promise_is_refused(site):
+    def feeding(is_per_task):
+        app = site.app(2)
+        pushes = app.source("in", mp.Channel(through=site.through()))
+        (pushes.per_task() if is_per_task else pushes).publish(mp.Feed())
         return app
 
     app, requests = site.app(2), mp.Requests(id_retention=60, through=site.through())
     app.source("in", requests).answer(requests)
     with pytest.raises(mp.ConfigurationError, match="peers"):
         app.start()
-    with pytest.raises(mp.ConfigurationError, match="partial_feed"):
-        feeding(2).start()
-    with feeding(1).start() as running:
+    with pytest.raises(mp.ConfigurationError, match="other processes compute.*per_task"):
+        feeding(False).start()
+    with feeding(True).start() as running:
         running.await_ready()
-        assert doubts(running) == {"partial_feed", "unordered_pushes"}
         with pytest.raises(mp.ConfigurationError, match="peers="):
             asyncio.run(running.processed())
 

@@ -74,18 +74,8 @@ pub(crate) fn unknown_position(handle: &Handle, what: impl Display) {
 }
 
 /// Applies `on_large_record`.
-pub(crate) fn too_large(handle: &Handle, policy: Option<DataLoss>, what: impl Display) -> Result<()> {
-    lose(handle, or_doubt(handle, policy, Doubt::LARGE_RECORD, &what)?, "on_large_record", what)
-}
-
-/// Returns the policy that the program has chosen. Without one, skipping is a doubt.
-pub(crate) fn or_doubt(
-    handle: &Handle,
-    chosen: Option<DataLoss>,
-    doubt: Doubt,
-    what: impl Display,
-) -> Result<DataLoss> {
-    chosen.map_or_else(|| handle.doubts().raise(doubt, 1, what).map(|()| DataLoss::Skip), Ok)
+pub(crate) fn too_large(handle: &Handle, policy: DataLoss, what: impl Display) -> Result<()> {
+    lose(handle, policy, "on_large_record", what)
 }
 
 fn lose(handle: &Handle, policy: DataLoss, setting: &str, what: impl Display) -> Result<()> {
@@ -104,7 +94,7 @@ pub(crate) fn size(record: &OwnedRecord) -> usize {
 }
 
 /// Stores records durably, in groups that the log takes. Stores none if a large one stops the pipeline.
-pub(crate) fn store_all(handle: &Handle, records: Vec<OwnedRecord>, on_large: Option<DataLoss>) -> Result<()> {
+pub(crate) fn store_all(handle: &Handle, records: Vec<OwnedRecord>, on_large: DataLoss) -> Result<()> {
     for bytes in records.iter().map(size).filter(|bytes| *bytes > RECORD_LIMIT_BYTES) {
         too_large(handle, on_large, format_args!("a record of {bytes} bytes is larger than 3 MiB"))?;
     }

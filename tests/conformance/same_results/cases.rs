@@ -1,6 +1,9 @@
 //! Operators that depend on the bounds of batches, after a shuffle or a gather.
 
+use millpond::event::Watermarks;
 use millpond_connector::cluster::Task;
+use millpond_engine::testing::TestHooks;
+use rust_decimal::Decimal;
 
 use super::*;
 
@@ -111,32 +114,30 @@ fn a_missing_task_holds_back_only_what_is_computed_over_all_tasks() {
 }
 
 #[test]
-fn doubt_uneven_arrival() {
-    let ways: [fn(millpond::Builder) -> millpond::Builder; 3] =
-        [|it| it, |it| it.edition(2), |it| it.edition(2).allow(Doubt::UNEVEN_ARRIVAL, "keys")];
-    for (settings, shown) in ways.into_iter().zip([Some(false), None, Some(true)]) {
-        // The task of key 7 needs two batches to read its records, and the other task one.
-        let mut app = Application::new(2, 40, |pairs, out| {
-            let many = |(key, one)| (0..if key == 7 { 60 } else { 1 }).map(move |_| (key, one));
-            let pairs = pairs.flat_map(move |_| (0..10).map(|key| (key, 1)).flat_map(many)).shuffle("keys");
-            summed(pairs.window("slides", seconds(1), seconds(1)), out, |pairs| pairs)
-        });
-        app.settings = settings;
-        app.start(0..2);
-        app.tick(2);
-        app.write([(0, 0)]);
-        app.tick_until("all records", || app.output("out").iter().map(|sum| sum.1).sum::<u64>() == 69);
-        let raised = Vec::from_iter(app.running.values().flat_map(|(running, _)| running.doubts()));
-        let found = |doubt| raised.iter().find(|raised| raised.doubt == doubt).map(|raised| raised.is_allowed);
-        assert_eq!(found(Doubt::UNEVEN_ARRIVAL), shown);
-        // The clock can run ahead of a fetch.
-        let may_differ = shown.or(found(Doubt::LAGGING_SHUFFLE)).is_some();
-        assert!(app.output("out").len() == 1 || may_differ, "{:?}", app.output("out"));
+fn all_tasks_put_the_records_of_a_batch_into_the_same_window() {
+    // The task of key 7 needs two batches to read its records, and the other task one.
+    let mut app = Application::new(2, 40, |pairs, out| {
+        let many = |(key, one)| (0..if key == 7 { 60 } else { 1 }).map(move |_| (key, one));
+        let pairs = pairs.flat_map(move |_| (0..10).map(|key| (key, 1)).flat_map(many)).shuffle("keys");
+        summed(pairs.window("slides", seconds(1), seconds(1)), out, |pairs| pairs)
+    });
+    app.start(0..2);
+    app.tick(2);
+    app.write([(0, 0)]);
+    app.tick_until("all records", || app.output("out").iter().map(|sum| sum.1).sum::<u64>() == 69);
+    // The clock can run ahead of a fetch.
+    assert!(app.output("out").len() == 1 || app.has_lagged(), "{:?}", app.output("out"));
+}
+
+impl Application {
+    fn has_lagged(&self) -> bool {
+        let mut counted = self.running.values().flat_map(|(running, _)| running.doubts());
+        counted.any(|counted| counted.doubt == Doubt::LAGGING_SHUFFLE)
     }
 }
 
 #[test]
-fn doubt_lagging_shuffle() {
+fn records_that_come_too_late_for_the_window_of_the_other_tasks_are_counted() {
     for (rate, is_gathered) in [(UNLIMITED, false), (20, false), (20, true)] {
         let mut app = Application::new(2, rate, move |pairs, out| {
             let pairs = pairs.flat_map_values(|one| [one; 200]);
@@ -146,39 +147,55 @@ fn doubt_lagging_shuffle() {
         app.start(0..2);
         app.write([(7, 1)]);
         app.tick_until("all records", || app.output("out").iter().any(|sum| sum.1 == 200));
-        let mut doubts = app.running.values().flat_map(|(running, _)| running.doubts());
-        assert_eq!(doubts.any(|raised| raised.doubt == Doubt::LAGGING_SHUFFLE), rate == 20 && !is_gathered);
+        assert_eq!(app.has_lagged(), rate == 20 && !is_gathered);
     }
 }
 
 #[test]
-fn doubt_shortened_key() {
-    for (cents, edition) in [(150, 1), (151, 2), (150, 2)] {
-        let mut app = Application::new(2, UNLIMITED, |pairs, _| {
-            let prices = pairs.map(|(cents, one)| (rust_decimal::Decimal::new(cents as i64, 2), one));
-            prices.shuffle("prices").map(|(price, one)| (price.scale().into(), one))
-        });
-        if edition == 2 {
-            app.settings = |builder| builder.edition(2);
-        }
-        app.start(0..2);
-        app.write([(cents, 1)]);
-        let tasks = || app.running.values().map(|(running, _)| running);
-        if (cents, edition) == (150, 2) {
-            let failure = || tasks().find_map(|task| task.await_termination_for(Duration::ZERO).err());
-            until("the refusal", || {
-                app.clock.advance(seconds(1));
-                failure().is_some()
-            });
-            assert!(failure().unwrap().to_string().contains("SHORTENED_KEY") && app.output("out").is_empty());
-        } else {
-            assert_eq!(app.await_output("out", 1), [(if cents == 150 { 1 } else { 2 }, 1)]);
-            assert_eq!(
-                tasks().flat_map(|task| task.doubts()).any(|one| one.doubt == Doubt::SHORTENED_KEY),
-                cents == 150
-            );
-        }
+fn equal_keys_meet_in_one_task_and_arrive_as_they_were_written() {
+    fn price((euros, scale): Pair) -> (Decimal, u64) {
+        (Decimal::new((euros * 10_u64.pow(scale as u32)) as i64, scale as u32), euros)
     }
+    let ways: [fn(Pairs<'_>) -> DStream<'_, (Decimal, u64)>; 2] = [
+        |pairs| pairs.map(price).shuffle("prices"),
+        |pairs| pairs.event_time("time", |_| 0, Watermarks::ascending()).map(price).shuffle("prices").into_stream(),
+    ];
+    for shuffled in ways {
+        let mut app = Application::new(2, UNLIMITED, move |pairs, _| {
+            shuffled(pairs).map(|(price, euros)| (euros, price.scale().into()))
+        });
+        let spellings = Vec::from_iter((1..=20).flat_map(|euros| [0, 1, 2].map(|scale| (euros, scale))));
+        app.start(0..2);
+        app.write(spellings.clone());
+        assert_eq!(app.await_output("out", 60), spellings);
+        let of_first = app.out.committed("out/0").into_iter().flat_map(|batch| batch.records);
+        let of_first =
+            Vec::from_iter(of_first.map(|record| serde_json::from_slice::<Pair>(&record.value.unwrap()).unwrap().0));
+        assert!(of_first.iter().all(|euros| of_first.iter().filter(|other| *other == euros).count() == 3));
+    }
+}
+
+#[test]
+fn a_replay_that_differs_after_a_machine_dependent_operator_continues_and_is_counted() {
+    let on = |cpu: u64| -> Arc<Program> {
+        Arc::new(move |pairs, _| {
+            let network = pairs.global_state("network", "", 0_u64, |_, _, _| Ok(Some(1)));
+            network.machine_dependent().changes().map(move |key| (key, cpu))
+        })
+    };
+    let mut app = Application::new(1, UNLIMITED, |pairs, _| pairs);
+    app.settings = |builder| {
+        let hooks = TestHooks { unsaved_limit: Some(Duration::MAX), ..TestHooks::default() };
+        builder.checkpoint_interval(minutes(60)).test_hooks(hooks)
+    };
+    app.program = on(0);
+    app.start(0..1);
+    app.write([(1, 1)]);
+    app.await_output("out", 1);
+    app.program = on(1);
+    app.start(0..1);
+    app.tick(1);
+    assert!(app.running[&0].0.doubts().iter().any(|counted| counted.doubt == Doubt::REPLAY_ON_OTHER_CPU));
 }
 
 #[test]

@@ -90,20 +90,6 @@ fn tumbling_windows_of_a_single_task_move_to_the_common_zero_time_and_repeat_not
 }
 
 #[test]
-fn tumbling_windows_move_to_the_common_zero_time_when_the_last_old_member_has_left() {
-    let mut app = Application::new(2, 100, tumbling);
-    let members = app.storage.tasks.members(&id_of(&app.storage)).unwrap();
-    members.append("member/old", Some(br#"{"version":"old","timeout_ms":3600000,"task_count":2}"#), Duration::ZERO);
-    let (process, count) = after_own_slide(&mut app);
-    process.stop().unwrap();
-    members.append("member/old", None, Duration::ZERO);
-    // It replays the last batches by their own zero time.
-    let process = app.start_process(None);
-    assert_each_once(&app, Vec::new(), count);
-    process.stop().unwrap();
-}
-
-#[test]
 fn other_tasks_inherit_the_parts_of_incomplete_batches() {
     let mut app = Application::new(2, 20, |ids, _| {
         let groups = ids.clone().shuffle("left").cogroup(ids.flat_map_values(|_| 0..9).shuffle("right"));

@@ -18,14 +18,13 @@ struct Application {
     bench: Bench,
     storage: ClusterStorage,
     clicks: Clicks,
-    edition: u32,
 }
 
 impl Application {
     fn new(followers: usize) -> Self {
         let mut storage = ClusterStorage::new(MemoryTasks::new(), MemoryFiles::new());
         (storage.count, storage.member.followers) = (2, followers);
-        Application { bench: Bench::new(), storage, clicks: Clicks::of(["a".into()]), edition: 1 }
+        Application { bench: Bench::new(), storage, clicks: Clicks::of(["a".into()]) }
     }
 
     fn start(
@@ -46,12 +45,11 @@ impl Application {
         let builder = StreamingContext::builder("pay").directory(self.bench.directory.path().join(machine));
         let builder =
             builder.batch_interval(milliseconds(50)).threads(1).partitions(2).state_backend(StateBackend::Memory);
-        let context =
-            builder.edition(self.edition).checkpoint_interval(minutes(60)).cluster(storage).open(move |graph| {
-                let clicks = clicks.clone();
-                pipeline(graph.source("in", PartitionedSource::new("clicks", move || Ok(clicks.clone())).json()), &out);
-                Ok(())
-            });
+        let context = builder.checkpoint_interval(minutes(60)).cluster(storage).open(move |graph| {
+            let clicks = clicks.clone();
+            pipeline(graph.source("in", PartitionedSource::new("clicks", move || Ok(clicks.clone())).json()), &out);
+            Ok(())
+        });
         runtime().block_on(context.unwrap().start_async()).unwrap()
     }
 
@@ -71,7 +69,7 @@ fn a_follower_and_a_new_machine_have_the_answers_and_the_ids_of_the_owner() {
             answered.clone().sink("answered", out.sink());
             let outcomes = bank.charge(answered, calls());
             outcomes.clone().sink("out", out.sink());
-            outcomes.publish(&feed);
+            outcomes.per_task().publish(&feed);
         })
     };
     bank.set_down(true);
@@ -183,8 +181,8 @@ fn tasks_wait_through_an_outage_and_serve_their_state_and_each_console_says_so()
 }
 
 #[test]
-fn in_the_edition_a_task_with_followers_waits_through_an_outage_too() {
-    let (app, server) = (Application { edition: 2, ..Application::new(1) }, Server::default());
+fn a_task_with_followers_waits_through_an_outage_too() {
+    let (app, server) = (Application::new(1), Server::default());
     let of_sink = server.clone();
     let running = app.start_with(ClusterStorage { count: 1, ..app.storage.clone() }, "only", move |pairs, out| {
         sums(pairs).served().sink("out", Store(out.sink(), of_sink.clone()));

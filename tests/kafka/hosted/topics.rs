@@ -5,7 +5,7 @@ use millpond_chaos::{Outgoing, Producer, read_committed};
 use millpond_connector::cluster::Tasks;
 
 use super::{SECURE, admin, allowed, assert_refused, cheap};
-use crate::input::{expect_error, in_edition};
+use crate::input::expect_error;
 use crate::output::{Output, cursor};
 
 /// Returns a topic with a setting, and a started sink of it.
@@ -39,20 +39,20 @@ fn settings_and_replicas_of_the_program_are_not_given_up_and_the_broker_says_why
 }
 
 #[test]
-fn the_edition_refuses_topics_made_by_hand_for_each_setting() {
+fn topics_made_by_hand_are_refused_for_each_setting() {
     let name = allowed("hand");
     let [tasks, members] = ["tasks", "members"].map(|topic| format!("{name}.millpond-{topic}"));
     SECURE.broker().create_topic(&tasks, 1, &[("retention.bytes", "1000000")]).unwrap();
     SECURE.broker().create_topic(&members, 1, &[("cleanup.policy", "compact")]).unwrap();
-    let error = expect_error(in_edition(|| cheap().tasks().create(&name, 1)));
+    let error = expect_error(cheap().tasks().create(&name, 1));
     assert_refused(&error, &[&tasks, "retention.ms=604800000", "--add-config retention.bytes=-1,retention.ms=-1"]);
     let accepting =
         cheap().own_topic_setting("retention.bytes", "1000000").own_topic_setting("retention.ms", "604800000");
     assert_refused(
-        &expect_error(in_edition(|| accepting.tasks().create(&name, 1))),
+        &expect_error(accepting.tasks().create(&name, 1)),
         &[&members, "message.timestamp.type=LogAppendTime"],
     );
-    cheap().tasks().create(&name, 1).unwrap();
+    accepting.own_topic_setting("message.timestamp.type", "CreateTime").tasks().create(&name, 1).unwrap();
 }
 
 #[test]

@@ -95,6 +95,8 @@ pub enum Use<'a> {
     JoinedTable(&'a str),
     /// A plan may take only the records of this many ms.
     Aligned(u64),
+    /// The program has `accept_changed_program()` for this start.
+    AcceptedChange,
 }
 
 /// Reads a stream of records from an external system.

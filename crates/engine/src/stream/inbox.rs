@@ -160,7 +160,7 @@ impl Arrival<'_> {
     pub(super) fn deliver(self, complete: &[Sender], now_ms: u64) -> Result<BTreeMap<u64, Vec<Shuffled>>> {
         let Arrival { mut rows, stored, mut ledger, ready, mut fresh, table } = self;
         let mut delivered = BTreeMap::<_, Vec<_>>::new();
-        // What was sent before an upgrade or by the former tasks comes first, whatever their clocks said.
+        // What has no label, or was sent by the former tasks, comes first, whatever their clocks said.
         let first_ms = complete.first().map_or(now_ms, |(time_ms, _)| *time_ms);
         let oldest_ms = ready.keys().flatten().next().copied().unwrap_or(first_ms);
         for (time_ms, records) in ready {

@@ -7,7 +7,6 @@ use std::sync::Arc;
 
 use millpond_connector::cluster::{SHARDS, task_of_shard};
 use millpond_connector::codec::KeyCodec;
-use millpond_connector::doubt::{Doubt, Doubts};
 use millpond_state::hash;
 use serde::Serialize;
 
@@ -152,14 +151,14 @@ impl<'g, T: Send + 'static> DStream<'g, T> {
         DStream { scope, merge, ..operator(self) }
     }
 
-    /// Raises a doubt if a shuffle or a gather would get the same records from every task.
-    pub(super) fn doubt_repetitions(&self) {
+    /// Refuses a shuffle or a gather that would get the same records from every task.
+    pub(super) fn refuse_repetitions(&self) {
         if let Some(source) = &self.lineage.repeats {
-            let detail = format!(
-                "every task reads all of `{source}`, so the records of `{}` arrive once from each task",
+            self.graph.fail(format!(
+                "every task of this cluster reads all of `{source}`, so the records of `{}` would arrive once from each task. Read it \
+                 with `source`; or add .per_task() before the shuffle if each task should send its own",
                 self.label
-            );
-            Doubts::here().at(source.clone()).note(Doubt::REPEATED_RECORDS, 1, detail);
+            ));
         }
     }
 
@@ -196,11 +195,11 @@ impl<'g, T: Send + 'static> DStream<'g, T> {
     pub(super) fn scope_of_shuffled(&self) -> Scope {
         if let Scope::Partial(label, Pieces::Apart | Pieces::Together) = &self.scope {
             if self.merge.is_none() {
-                let detail = format!(
-                    "`{}` gets what `{label}` has combined in each task, and not one result for a key",
+                self.graph.fail(format!(
+                    "`{}` gets what `{label}` has combined in each task of this cluster, and not one result for a key. Add \
+                     .shuffle(\"by-key\") before `{label}`; or .per_task() if each task should have a result of its own",
                     self.label
-                );
-                Doubts::here().at(label.clone()).note(Doubt::PARTIAL_RESULTS, 1, detail);
+                ));
             }
             return Scope::Partial(label.clone(), Pieces::Together);
         }

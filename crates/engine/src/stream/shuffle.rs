@@ -12,9 +12,7 @@ use super::{BatchOutputs, BatchRun, DStream, Node, Output, Route};
 use crate::rdd::{Key, Untyped};
 use millpond_connector::cluster::{SHARDS, Shuffle, Shuffled, TaskStorage};
 use millpond_connector::codec::{self, Codec, KeyCodec, Shaped};
-use millpond_connector::doubt::Doubt;
 use millpond_connector::error::{Error, ErrorKind, Result};
-use millpond_connector::rules::Rules;
 use millpond_connector::sink::{IntoSink, Records, Sink};
 use millpond_connector::time::BatchTime;
 use millpond_state::hash;
@@ -74,10 +72,8 @@ impl<'g, K: Key, V: Serialize + DeserializeOwned + Send + 'static> DStream<'g, (
         let pairs = received.try_map(move |record| wire.pair(&of_reader, &record.key, &record.value)).screened(name);
         let Some(merge) = merge.filter(|_| scope != Scope::WholeKeys) else { return pairs.in_scope(scope) };
         graph.needs_batches(&pairs.lineage);
-        let merge = move |pairs, label: &_, run: &_| {
-            if Rules::of_batch() < Rules::Second { Ok(pairs) } else { merge(pairs, label, run) }
-        };
-        let merged = pairs.cast().apply_boxed("merge", Box::new(merge)).cast();
+        let merged =
+            pairs.cast().apply_boxed("merge", Box::new(move |pairs, label, run| merge(pairs, label, run))).cast();
         merged.in_scope(scope)
     }
 }
@@ -186,7 +182,7 @@ impl<V: Serialize + DeserializeOwned> Wire<V> {
         Wire(Codec::new())
     }
 
-    /// Writes a record for the task that has its key.
+    /// Writes a record for the task that has its key. Equal keys, such as 1.5 and 1.50, have the same shard, and each arrives as it is.
     pub(super) fn by_key(
         self,
         keys: &KeyCodec,
@@ -198,10 +194,12 @@ impl<V: Serialize + DeserializeOwned> Wire<V> {
         self.write(Some(keys), head, value, out, |bytes| {
             keys.encode(key, bytes)?;
             keys.check_encoded(&bytes[1..])?;
-            if keys.has_shortened(key, &bytes[1..])? {
-                Doubt::SHORTENED_KEY.raise("a decimal in a key loses its trailing zeros")?;
+            let shard = hash::shard_of(hash::key_hash(&bytes[1..]), SHARDS) as u8;
+            if !keys.is_bincode() {
+                bytes.truncate(1);
+                keys.encode_as_written(key, bytes)?;
             }
-            Ok(hash::shard_of(hash::key_hash(&bytes[1..]), SHARDS) as u8)
+            Ok(shard)
         })
     }
 
@@ -239,32 +237,11 @@ impl<V: Serialize + DeserializeOwned> Wire<V> {
             codec::encode(head, whole)?;
             encoded.extend_from_slice(whole);
             self.0.encode_stable(value, encoded)?;
-            let (original, value) = (value, &encoded[whole.len()..]);
-            if codec::is_named(value) {
-                Rules::First.cannot_keep("shuffled values that bincode can change are now written with names");
-            }
-            if Rules::of_batch() > Rules::First || !self.append_bare(original, value, whole) {
-                Shaped::write(keys.map(KeyCodec::shape), self.0.shape(), value, whole)?;
-            }
+            Shaped::write(keys.map(KeyCodec::shape), self.0.shape(), &encoded[whole.len()..], whole)?;
             // A replay by a program with one more variant must have the same digest.
             out.push_described(Some(key), encoded, whole);
             Ok(())
         })
-    }
-
-    /// Appends a value as the members of an older release read it: in bincode, without its shape. Returns false if that would change it.
-    fn append_bare(self, value: &V, stable: &[u8], out: &mut Vec<u8>) -> bool {
-        if !codec::is_named(stable) {
-            out.extend_from_slice(stable);
-            return true;
-        }
-        let (mut bare, mut again) = (Vec::new(), Vec::new());
-        let read = codec::encode(value, &mut bare).and_then(|()| self.0.decode(&bare));
-        let is_same = read.and_then(|read| self.0.encode_stable(&read, &mut again)).is_ok() && again == stable;
-        if is_same {
-            out.append(&mut bare);
-        }
-        is_same
     }
 
     /// Reads what follows the head of a record without a key.

@@ -58,7 +58,7 @@ pub(super) struct ExclusiveWriter {
     /// That of the current write, or of the last one.
     cursor: Cursor,
     /// The last write has failed, so the next one repeats it under its number.
-    is_in_doubt: bool,
+    is_unconfirmed: bool,
     header: Option<(&'static str, &'static str)>,
     /// `None` after an error.
     producer: Option<TransactionalProducer>,
@@ -89,7 +89,7 @@ impl ExclusiveWriter {
             id,
             cursors,
             cursor: Cursor::default(),
-            is_in_doubt: false,
+            is_unconfirmed: false,
             header: None,
             producer: None,
         };
@@ -149,7 +149,7 @@ impl ExclusiveWriter {
     }
 
     fn attempt(&mut self, records: &Records) -> Result<()> {
-        if let Some(producer) = self.producer.take().filter(|producer| !producer.is_doubtful()) {
+        if let Some(producer) = self.producer.take().filter(|producer| !producer.is_suspect()) {
             return self.commit(producer, records);
         }
         // Before the fence, so that a successor is not disturbed (CL1).
@@ -180,7 +180,7 @@ impl RelayWriter for ExclusiveWriter {
             let record = records.record().key([0]).value(value);
             self.header.iter().fold(record, |record, (name, value)| record.header(name, value)).end();
         }
-        self.cursor.number += u64::from(!self.is_in_doubt);
+        self.cursor.number += u64::from(!self.is_unconfirmed);
         self.cursor.positions = positions.to_vec();
         let (mut deadline, limit) = (None, if self.can_repeat() { REPORT_AFTER } else { self.topic.broker_timeout });
         loop {
@@ -194,7 +194,7 @@ impl RelayWriter for ExclusiveWriter {
                     self.clients.sleep(RETRY_PAUSE);
                 }
                 outcome => {
-                    self.is_in_doubt = outcome.is_err();
+                    self.is_unconfirmed = outcome.is_err();
                     return outcome;
                 }
             }

@@ -144,10 +144,9 @@ impl Group {
 
     /// Replaces the producer if a request of the last transaction may still be in flight. With version 1 of the
     /// protocol, the broker could apply it to the next transaction. The new producer fences it.
-    pub(super) fn renew_if_doubtful(&self, state: &mut State) -> Result<()> {
-        let goes_on = |producer: &TransactionalProducer| {
-            !producer.is_doubtful() || controls::broken("break-producer-not-renewed")
-        };
+    pub(super) fn renew_if_suspect(&self, state: &mut State) -> Result<()> {
+        let goes_on =
+            |producer: &TransactionalProducer| !producer.is_suspect() || controls::broken("break-producer-not-renewed");
         if state.producer.as_ref().is_some_and(goes_on) {
             return Ok(());
         }

@@ -150,7 +150,7 @@ impl Group {
             }
             Transaction::None | Transaction::Committed(..) => {}
         }
-        self.renew_if_doubtful(&mut state)?;
+        self.renew_if_suspect(&mut state)?;
         let Some(producer) = &mut state.producer else {
             state.transaction = Transaction::Unknown;
             return Err(undecided());

@@ -6,10 +6,9 @@ use std::time::Duration;
 
 use millpond_connector::Backoff;
 use millpond_connector::cluster::RIVAL_LIMIT;
-use millpond_connector::doubt::Doubts;
 use millpond_connector::remedy::OWN_TOPIC_SETTING;
 use millpond_connector::remedy::option;
-use millpond_connector::{Doubt, Error, ErrorKind, Result};
+use millpond_connector::{Error, ErrorKind, Result};
 use rdkafka::error::RDKafkaErrorCode as Code;
 
 use super::client::{CallError, Cluster, GroupMetadata, Isolation, Place, Polled, TopicReader, deadline};
@@ -172,18 +171,21 @@ impl OwnTopic {
         };
         // An empty topic is not read, so this would show only after a crash.
         self.require(Right::Read, topic)?;
-        // Several sinks and tasks share the topic, so it is a place of its own.
-        let raise = |detail| Doubts::here().at(&**topic).raise(Doubt::UNSAFE_OWN_TOPIC, 1, detail);
         if let Some((wrong, right)) = purpose.faults(&settings, &self.chosen) {
             let command = commands::alter(&self.brokers, topic, &right);
-            raise(format!("{name} {topic} has {wrong}. `{command}` corrects that"))?;
+            return Err(Error::configuration(format!(
+                "{name} {topic} has {wrong}. `{command}` corrects that. If the topic has to stay as it is, name these values with \
+                 {OWN_TOPIC_SETTING}"
+            )));
         }
         if found.replicas < replicas && self.chosen.replicas.is_none() {
-            raise(format!(
+            return Err(Error::configuration(format!(
                 "{name} {topic} has {} replicas, but the output has {replicas}: if all its brokers are down, nothing can be \
-                 committed, and if their disks fail, its records are lost. kafka-reassign-partitions.sh adds replicas",
-                found.replicas
-            ))?;
+                 committed, and if their disks fail, its records are lost. kafka-reassign-partitions.sh adds replicas. To accept \
+                 this number, set {}",
+                found.replicas,
+                option("own_topic_replicas", found.replicas)
+            )));
         }
         Ok(())
     }

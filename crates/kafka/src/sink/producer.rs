@@ -92,7 +92,7 @@ pub(crate) struct TransactionalProducer {
     transaction_timeout: Duration,
     socket_timeout: Duration,
     /// A call was retried, or took longer than the request timeout, so an earlier request may still be in flight.
-    doubtful: bool,
+    suspect: bool,
     /// Start of the current transaction.
     begun: Option<Instant>,
 }
@@ -113,7 +113,7 @@ impl TransactionalProducer {
             id: id.to_owned(),
             transaction_timeout: ms("transaction.timeout.ms", DEFAULT_TRANSACTION_TIMEOUT),
             socket_timeout: ms("socket.timeout.ms", DEFAULT_SOCKET_TIMEOUT),
-            doubtful: false,
+            suspect: false,
             begun: None,
         })
     }
@@ -126,8 +126,8 @@ impl TransactionalProducer {
 
     /// Whether an earlier request of this producer may still be in flight. The broker could apply it to the next
     /// transaction, unless a new producer fences it.
-    pub(crate) fn is_doubtful(&self) -> bool {
-        self.doubtful || self.reports.is_indefinite()
+    pub(crate) fn is_suspect(&self) -> bool {
+        self.suspect || self.reports.is_indefinite()
     }
 
     /// Returns the duration and the timeout of the current transaction if it has timed out. The broker has then aborted
@@ -263,7 +263,7 @@ impl TransactionalProducer {
         // Not a short timeout: after it expires, the only permitted call is another commit.
         let result = self.again("cannot commit", timeout, |client, _| client.commit_transaction(timeout));
         if self.now() - started >= self.socket_timeout {
-            self.doubtful = true;
+            self.suspect = true;
         }
         self.client.serve();
         if result.is_ok() {
@@ -303,7 +303,7 @@ impl TransactionalProducer {
             match result {
                 Ok(()) => return Ok(()),
                 Err(error) if class(&error) == Class::Again && self.now() < deadline => {
-                    self.doubtful = true;
+                    self.suspect = true;
                     self.cluster.sleep(REST);
                 }
                 Err(error) => return Err(self.failure(what, error)),

@@ -1,7 +1,6 @@
 //! Encoders with a format for the key and one for the value, and records that choose their headers, topic and partition.
 
 use millpond_connector::Result;
-use millpond_connector::rules::Rules;
 use millpond_connector::sink::{Encode, Encoded, Format, KeyValue, RecordWriter, Records, Text, ValueOnly};
 use serde::{Deserialize, Serialize};
 
@@ -111,13 +110,10 @@ impl<KF, VF> Formats<KF, VF> {
     {
         let topic = super::routes::topic_of(self.topics.iter(), rest.topic.as_deref())?;
         // Readers prefer the id of a schema in a header to that in the bytes.
-        let is_stale = |name: &str| {
-            Rules::of_batch() >= Rules::Third
-                && match name {
-                    "__key_schema_id" => key.is_some_and(|key| self.keys.encodes(key)),
-                    "__value_schema_id" => value.is_some_and(|value| self.values.encodes(value)),
-                    _ => false,
-                }
+        let is_stale = |name: &str| match name {
+            "__key_schema_id" => key.is_some_and(|key| self.keys.encodes(key)),
+            "__value_schema_id" => value.is_some_and(|value| self.values.encodes(value)),
+            _ => false,
         };
         let key = key.map_or(Ok(None), |key| self.keys.write(key)).map_err(|error| error.context("a key"))?;
         let value = value.map_or(Ok(None), |value| self.values.write(value))?;

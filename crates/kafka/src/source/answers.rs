@@ -196,8 +196,8 @@ impl Fetcher {
                 return Err(error);
             }
             self.report("answers", error.context(format!("source `{}` waits", self.task.name)));
-            self.doubt(|_| true);
-            // The next discovery ends the doubt.
+            self.note_unconfirmed(|_| true);
+            // The next discovery confirms their ends.
             self.next_discovery = Instant::now();
             std::thread::sleep(PAUSE);
             if !self.task.shared.goes_on() {

@@ -1,7 +1,11 @@
 //! Compacted input. A replay reads committed batches again, so the log has to keep them, or compaction has to leave new records alone.
 
+use std::collections::HashSet;
+use std::sync::{Mutex, PoisonError};
+
+use millpond_connector::remedy::SKIP_LOSS;
 use millpond_connector::source::DataLoss;
-use millpond_connector::{Doubt, Result};
+use millpond_connector::{Doubt, Error, Result};
 
 use super::fetcher::Fetcher;
 use super::replay::METADATA_LIMIT;
@@ -12,11 +16,33 @@ use crate::native::{TopicInfo, TopicSettings, topic_settings};
 /// Smallest `min.compaction.lag.ms` that covers the age of a checkpoint and a restart.
 const LEAST_LAG_MS: u64 = 600_000;
 
+/// The topics whose records a source writes to the log.
+pub(crate) struct LoggedTopics {
+    are_all: bool,
+    compacted: Mutex<HashSet<String>>,
+}
+
+impl LoggedTopics {
+    pub(super) fn new(are_all: bool) -> Self {
+        LoggedTopics { are_all, compacted: Mutex::default() }
+    }
+
+    pub(super) fn has(&self, topic: &str) -> bool {
+        self.are_all || self.compacted.lock().unwrap_or_else(PoisonError::into_inner).contains(topic)
+    }
+
+    fn add(&self, topic: &str) {
+        self.compacted.lock().unwrap_or_else(PoisonError::into_inner).insert(topic.to_owned());
+    }
+}
+
 impl Fetcher {
-    /// Checks the topics that this run has not seen yet.
+    /// Finds out which of the topics that this run has not seen yet are compacted. One process logs their records.
     pub(super) fn check_compaction(&mut self, topics: &[TopicInfo]) -> Result<()> {
-        let is_alone = !self.task.options.is_in_cluster;
-        if is_alone && self.task.options.keep_records_in_log || self.task.options.lost == DataLoss::Skip {
+        let options = &self.task.options;
+        let is_alone = !options.is_in_cluster;
+        let is_decided = if is_alone { options.keep_records_in_log } else { options.lost == DataLoss::Skip };
+        if is_decided {
             return Ok(());
         }
         for TopicInfo { name, .. } in topics.iter().filter(|topic| topic.error.is_none()) {
@@ -24,29 +50,20 @@ impl Fetcher {
                 continue;
             }
             let ask = |limit| topic_settings(client_of(self.consumers.first()), name, limit);
-            let (doubt, detail) = match retry(METADATA_LIMIT, ask, || ()).map(|settings| lag_ms(&settings)) {
-                Ok(None) => continue,
-                Ok(Some(_)) if is_alone => (
-                    Doubt::COMPACTED_INPUT,
-                    format!(
-                        "topic {name} is compacted, so records can be gone when a start after a crash has to read them again"
-                    ),
-                ),
+            match retry(METADATA_LIMIT, ask, || ()).map(|settings| lag_ms(&settings)) {
+                Ok(None) => {}
+                Ok(Some(_)) if is_alone => self.task.logged.add(name),
+                Ok(Some(lag_ms @ LEAST_LAG_MS..)) => _ = self.compaction_lags_ms.insert(name.clone(), lag_ms),
+                Ok(Some(lag_ms)) => return Err(too_early(name, lag_ms)),
                 // One process does not need the right to ask.
-                Err(_) if is_alone => continue,
-                Ok(Some(lag_ms @ LEAST_LAG_MS..)) => {
-                    self.compaction_lags_ms.insert(name.clone(), lag_ms);
-                    continue;
-                }
-                Ok(Some(lag_ms)) => (Doubt::COMPACTED_INPUT, too_early(name, lag_ms)),
-                Err(error) => (
-                    Doubt::POSSIBLE_COMPACTION,
-                    format!(
+                Err(_) if is_alone => {}
+                Err(error) => {
+                    let what = format!(
                         "cannot find out whether topic {name} is compacted, which needs the right DescribeConfigs on it: {error}"
-                    ),
-                ),
-            };
-            self.task.doubts.part(name).raise(doubt, 1, detail)?;
+                    );
+                    self.task.doubts.part(name).note(Doubt::POSSIBLE_COMPACTION, 1, what);
+                }
+            }
         }
         Ok(())
     }
@@ -74,9 +91,9 @@ fn lag_ms(settings: &TopicSettings) -> Option<u64> {
     settings.get("cleanup.policy")?.contains("compact").then_some(lag_ms)
 }
 
-fn too_early(topic: &str, lag_ms: u64) -> String {
-    format!(
+fn too_early(topic: &str, lag_ms: u64) -> Error {
+    Error::configuration(format!(
         "topic {topic} is compacted with min.compaction.lag.ms={lag_ms}, which is below {LEAST_LAG_MS}, so records can be gone when \
-         another machine of the cluster has to read them again"
-    )
+         another machine of the cluster has to read them again. Set it above your longest downtime, or accept such a loss with {SKIP_LOSS}"
+    ))
 }

@@ -163,8 +163,7 @@ impl<D: Decode> Source for KafkaSource<D> {
 
     /// Logged blocks are planned before a graceful stop. Records that are only on the broker can stay there.
     fn has_pending(&self) -> bool {
-        self.options.keep_records_in_log
-            && self.running.as_ref().is_some_and(|running| running.shared.queues().has_pending())
+        self.running.as_ref().is_some_and(Running::has_logged_records)
     }
 
     fn survey_partitions(&mut self) -> bool {

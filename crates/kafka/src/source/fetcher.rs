@@ -16,6 +16,7 @@ use rdkafka::error::RDKafkaErrorCode as Code;
 
 use super::answers::Answers;
 use super::blocks::{blocks_of, log_run};
+use super::compaction::LoggedTopics;
 use super::consumers::Consumers;
 use super::damage::is_damage;
 use super::discovery::Discovery;
@@ -69,6 +70,7 @@ pub(crate) struct Task {
     pub(crate) waker: Waker,
     pub(crate) answers: Arc<Answers>,
     pub(crate) blocks: BlockLog,
+    pub(crate) logged: Arc<LoggedTopics>,
     pub(crate) events: SourceEvents,
     pub(crate) doubts: Doubts,
     pub(crate) metrics: Arc<KafkaSourceMetrics>,
@@ -267,8 +269,9 @@ impl Fetcher {
         if !self.damaged.is_empty() {
             runs.iter().for_each(|(topic, partition, _)| self.is_whole_again(&(topic.as_str().into(), *partition)));
         }
-        if self.task.options.keep_records_in_log {
-            for (topic, partition, messages) in runs {
+        let (logged, runs): (Vec<_>, Vec<_>) = runs.into_iter().partition(|(topic, ..)| self.task.logged.has(topic));
+        if !logged.is_empty() {
+            for (topic, partition, messages) in logged {
                 let Some(key) = self.key(&topic, partition) else { continue };
                 let parts = self.log(&key, messages)?;
                 let mut queues = self.task.shared.queues();
@@ -281,7 +284,8 @@ impl Fetcher {
             if !self.task.shared.goes_on() {
                 return Ok(());
             }
-        } else if !runs.is_empty() {
+        }
+        if !runs.is_empty() {
             let mut queues = self.task.shared.queues();
             for (topic, partition, messages) in runs {
                 let Some(key) = self.key(&topic, partition) else { continue };

@@ -56,8 +56,8 @@ pub(crate) use self::discovery::{CURSOR_TOPIC_SUFFIX, MEMBERS_SUFFIX, TASK_TOPIC
 /// joins no consumer group, so a restart does not wait for a session timeout. It reads committed records only and picks
 /// up new partitions and topics.
 ///
-/// Batches refer to records by offset. After a crash the records are read again from the broker, or from the log with
-/// [`keep_records_in_log`](Self::keep_records_in_log).
+/// Batches refer to records by offset. After a crash the records are read again from the broker. Those of a compacted
+/// topic may be gone by then, so the source keeps them in the log. See [`keep_records_in_log`](Self::keep_records_in_log).
 ///
 /// ```no_run
 /// use millpond_kafka::{KafkaSource, StartingOffsets};
@@ -180,8 +180,8 @@ impl<D> KafkaSource<D> {
 
     /// Writes the records themselves to the log, so that recovery does not depend on the broker's retention.
     ///
-    /// Use it for compacted topics, where a record may be gone when its batch has to be recomputed. Every record is
-    /// written to the local disk. Default: the log holds offsets only.
+    /// Every record is written to the local disk. By default, that is done only for compacted topics, which the source
+    /// recognizes if it has the right DescribeConfigs on them.
     ///
     /// A cluster refuses it. There, a compacted topic needs `min.compaction.lag.ms`.
     pub fn keep_records_in_log(mut self) -> Self {

@@ -29,7 +29,7 @@ pub(crate) struct Origin {
     /// Meaning of the queue's `next`. Never an end, which only [`position_of`] returns.
     pub(crate) kind: Next,
     /// The broker could not be asked lately, so there may be records that nobody knows of.
-    pub(crate) is_in_doubt: bool,
+    pub(crate) is_unconfirmed: bool,
     /// The program reads the partition. Others keep their positions.
     pub(crate) is_read: bool,
 }
@@ -45,7 +45,7 @@ pub(crate) fn queue_at(position: Position) -> PartitionQueue {
             cluster,
             topic_id,
             kind: if is_at_end || kind == Next::Parked { Next::Offset } else { kind },
-            is_in_doubt: kind == Next::UnconfirmedEnd,
+            is_unconfirmed: kind == Next::UnconfirmedEnd,
             is_read: kind != Next::Parked,
         },
     )
@@ -53,10 +53,10 @@ pub(crate) fn queue_at(position: Position) -> PartitionQueue {
 
 /// Returns the position of a partition, as plans store it.
 pub(crate) fn position_of(queue: &PartitionQueue) -> Position {
-    let Origin { cluster, topic_id, kind, is_in_doubt, is_read } = queue.origin;
+    let Origin { cluster, topic_id, kind, is_unconfirmed, is_read } = queue.origin;
     let kind = match queue.is_at_end() {
         _ if !is_read && kind == Next::Offset && queue.waiting_records() == 0 => Next::Parked,
-        true if is_in_doubt => Next::UnconfirmedEnd,
+        true if is_unconfirmed => Next::UnconfirmedEnd,
         true => Next::End,
         false => kind,
     };

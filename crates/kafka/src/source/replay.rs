@@ -441,7 +441,7 @@ impl Replayer {
 fn prevention(options: &Options) -> String {
     match options.is_in_cluster {
         true => "retention.ms and min.compaction.lag.ms of the topic must exceed the longest downtime".into(),
-        false => format!("{KEEP_RECORDS} keeps a copy of what was received, which compacted topics need"),
+        false => format!("{KEEP_RECORDS} keeps a copy of what was received"),
     }
 }
 

@@ -18,6 +18,7 @@ use millpond_connector::{BatchTime, Error, ErrorKind, Result};
 
 use super::answers::Answers;
 use super::blocks;
+use super::compaction::LoggedTopics;
 use super::fetcher::{Fetcher, Task, Waker};
 use super::follow::Follower;
 use super::groups::Lag;
@@ -25,7 +26,7 @@ use super::metrics::KafkaSourceMetrics;
 use super::options::Options;
 use super::partition::Content;
 use super::prefetch::{Prefetched, replay_of};
-use super::queues::{Key, LiveBatches, PartitionQueue, Queues, Shared, queue_at, stored};
+use super::queues::{Key, LiveBatches, Queues, Shared, queue_at, stored};
 use super::replay::{REPLAY_WAIT_MS, ReadRange, Replayer, Wanted};
 use super::starting::absent_partitions;
 use super::survey::{load, surveyor};
@@ -43,6 +44,7 @@ pub(super) struct Running {
     surveyor: Option<Surveyor<Key>>,
     pub(super) load: Load<Key>,
     blocks: BlockLog,
+    logged: Arc<LoggedTopics>,
     batches: LiveBatches,
     lag: Lag,
     replayer: Option<Arc<Replayer>>,
@@ -70,6 +72,7 @@ impl Running {
     fn idle(options: Arc<Options>, start: &SourceStart) -> Self {
         Running {
             load: load(&options, start),
+            logged: Arc::new(LoggedTopics::new(options.keep_records_in_log)),
             options,
             name: start.name.clone(),
             group: start.application.clone(),
@@ -115,6 +118,7 @@ impl Running {
             waker: Arc::clone(&running.waker),
             answers: Arc::clone(&running.answers),
             blocks: start.blocks.clone(),
+            logged: Arc::clone(&running.logged),
             events: start.events.clone(),
             doubts: Doubts::here(),
             metrics: Arc::clone(metrics),
@@ -246,10 +250,16 @@ impl Running {
             // The thread reports its own panic.
             let _ = thread.join();
         }
-        if !self.options.keep_records_in_log {
-            // Records that no batch has taken are still on the broker.
-            self.shared.queues().partitions.values_mut().for_each(PartitionQueue::drop_waiting);
-        }
+        // Records that no batch has taken are still on the broker.
+        let mut queues = self.shared.queues();
+        let unlogged = queues.partitions.iter_mut().filter(|((topic, _), _)| !self.logged.has(topic));
+        unlogged.for_each(|(_, queue)| queue.drop_waiting());
+    }
+
+    /// Returns whether records in the log wait for a batch.
+    pub(super) fn has_logged_records(&self) -> bool {
+        let queues = self.shared.queues();
+        queues.partitions.iter().any(|((topic, _), queue)| queue.waiting_records() > 0 && self.logged.has(topic))
     }
 }
 
@@ -266,7 +276,7 @@ fn add_known(queues: &mut Queues, start: &SourceStart) -> Result<()> {
     for (topic, partition, position) in decode_all(start.positions.as_deref().unwrap_or_default())? {
         let mut queue = queue_at(position);
         // What the plan says was true before the downtime.
-        queue.origin.is_in_doubt = true;
+        queue.origin.is_unconfirmed = true;
         queues.partitions.insert((topic.into(), partition), queue);
     }
     blocks::add_unplanned(queues, &start.blocks, &start.unplanned)

@@ -28,7 +28,7 @@ impl Fetcher {
             // The broker is unavailable. Try again at the next discovery.
             Err(error) => {
                 self.report("discovery", error);
-                self.doubt(|_| true);
+                self.note_unconfirmed(|_| true);
                 return self.refusal.check(Instant::now(), &self.task.name, &self.task.options.brokers);
             }
         };

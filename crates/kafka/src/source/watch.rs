@@ -90,7 +90,7 @@ impl Fetcher {
             topic.leaderless.iter().map(move |partition| (Arc::clone(&name), *partition)).collect::<Vec<_>>()
         };
         self.leaderless = topics.iter().flat_map(of).collect();
-        self.doubt(|key| self.leaderless.contains(key));
+        self.note_unconfirmed(|key| self.leaderless.contains(key));
         self.tell_unreadable();
         if let Some((topic, partition)) = self.leaderless.iter().min() {
             let more = match self.leaderless.len() {
@@ -106,9 +106,9 @@ impl Fetcher {
     }
 
     /// Notes which partitions may have records that nobody knows of, so that they do not count as silent, and which ones are read.
-    pub(super) fn doubt(&self, is_in_doubt: impl Fn(&Key) -> bool) {
+    pub(super) fn note_unconfirmed(&self, is_unconfirmed: impl Fn(&Key) -> bool) {
         for (key, queue) in &mut self.task.shared.queues().partitions {
-            queue.origin.is_in_doubt = is_in_doubt(key);
+            queue.origin.is_unconfirmed = is_unconfirmed(key);
             queue.origin.is_read = self.discovery.reads(&key.0, key.1);
         }
     }

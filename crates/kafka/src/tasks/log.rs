@@ -4,7 +4,6 @@ use std::convert::Infallible;
 use std::sync::{Arc, Mutex, PoisonError};
 
 use millpond_connector::cluster::{Shuffle, Shuffled, Tail, Task, TaskLog, Visit};
-use millpond_connector::doubt::Doubts;
 use millpond_connector::sink::Sink;
 use millpond_connector::source::{PartitionPosition, RecordRef};
 use millpond_connector::{Error, ErrorKind, Result};
@@ -25,25 +24,17 @@ pub(super) struct KafkaTaskLog {
     task: Task,
     topic: Mutex<Option<OwnTopic>>,
     tails: Tails,
-    doubts: Doubts,
     /// The topics that have yet to be created, before the first sink starts.
     shuffles: Mutex<Vec<String>>,
 }
 
 impl KafkaTaskLog {
-    pub(super) fn new(
-        options: &Options,
-        clients: &Arc<dyn Cluster>,
-        tails: &Tails,
-        task: Task,
-        doubts: Doubts,
-    ) -> Self {
+    pub(super) fn new(options: &Options, clients: &Arc<dyn Cluster>, tails: &Tails, task: Task) -> Self {
         let options = Options { task: Some(task.clone()), ..options.clone() };
         KafkaTaskLog {
             options,
             clients: Arc::clone(clients),
             task,
-            doubts,
             topic: Mutex::default(),
             tails: Arc::clone(tails),
             shuffles: Mutex::default(),
@@ -58,7 +49,7 @@ impl KafkaTaskLog {
         let mut shuffles = self.shuffles.lock().unwrap_or_else(PoisonError::into_inner);
         while let Some(shuffle) = shuffles.last() {
             let place = place(shuffle.clone(), &self.task)?;
-            self.doubts.run(|| topic.create_other(&SHUFFLE_TOPIC, &place, self.replicas(topic)))?;
+            topic.create_other(&SHUFFLE_TOPIC, &place, self.replicas(topic))?;
             shuffles.pop();
         }
         work(topic)
@@ -88,7 +79,7 @@ impl KafkaTaskLog {
         if purpose.name == TASK_TOPIC.name && self.task.number == 0 {
             topic.check_ids(&self.task.application, self.task.count)?;
         }
-        self.doubts.run(|| topic.create(self.replicas(&topic)))?;
+        topic.create(self.replicas(&topic))?;
         Ok(topic)
     }
 

@@ -11,11 +11,10 @@ mod member;
 mod tail;
 
 use std::fmt;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use millpond_connector::cluster::{MemberLog, Membership, Task, TaskLog, Tasks};
-use millpond_connector::doubt::Doubts;
 use millpond_connector::{Error, ErrorKind, Result};
 
 use self::heartbeats::Heartbeats;
@@ -40,21 +39,13 @@ pub struct KafkaTasks {
     session: Duration,
     clients: Arc<dyn Cluster>,
     tails: Tails,
-    /// Those of the process that has called `create`. Its tasks check their topics on threads of their own.
-    doubts: Mutex<Doubts>,
 }
 
 impl KafkaTasks {
     /// Names the cluster: a comma-separated list of `host:port`. Does not connect.
     pub fn on(brokers: impl Into<String>) -> Self {
         let options = KafkaSink::to(brokers, "").options;
-        KafkaTasks {
-            options,
-            session: SESSION,
-            clients: Arc::new(Librdkafka),
-            tails: Arc::new(Registry::new()),
-            doubts: Mutex::default(),
-        }
+        KafkaTasks { options, session: SESSION, clients: Arc::new(Librdkafka), tails: Arc::new(Registry::new()) }
     }
 
     /// Sets a librdkafka property, as [`KafkaSink::setting`] does.
@@ -86,16 +77,14 @@ impl KafkaTasks {
 
 impl Tasks for KafkaTasks {
     fn log(&self, task: &Task) -> Arc<dyn TaskLog> {
-        let doubts = self.doubts.lock().unwrap_or_else(PoisonError::into_inner).clone();
-        Arc::new(KafkaTaskLog::new(&self.options, &self.clients, &self.tails, task.clone(), doubts))
+        Arc::new(KafkaTaskLog::new(&self.options, &self.clients, &self.tails, task.clone()))
     }
 
     fn create(&self, application: &str, tasks: u32) -> Result<()> {
-        *self.doubts.lock().unwrap_or_else(PoisonError::into_inner) = Doubts::here();
         let first = Task { application: application.to_owned(), number: 0, count: tasks };
         let members = place(members_name(application), &Task::only(application))?;
         // Connecting creates the task topic, and checks the number of tasks.
-        let log = KafkaTaskLog::new(&self.options, &self.clients, &self.tails, first, Doubts::here());
+        let log = KafkaTaskLog::new(&self.options, &self.clients, &self.tails, first);
         log.with_topic(|topic| {
             topic.create_other(&MEMBER_TOPIC, &members, log.replicas(topic))?;
             // Nothing waits for a heartbeat's acknowledgement.

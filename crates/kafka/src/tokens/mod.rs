@@ -47,7 +47,7 @@ impl fmt::Debug for Token {
 #[derive(Clone)]
 pub(crate) struct Function(Arc<dyn Fn() -> Result<Token, BoxError> + Send + Sync>);
 
-// `call` catches its panics, and a released type that holds it has these traits.
+// `call` catches its panics, and a public type that holds it has these traits.
 impl std::panic::UnwindSafe for Function {}
 impl std::panic::RefUnwindSafe for Function {}
 

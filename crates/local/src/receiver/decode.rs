@@ -4,7 +4,6 @@ use std::sync::Arc;
 
 use super::payload::{Codec, Payload, origin_of};
 use super::values::Former;
-use millpond_connector::doubt::Doubt;
 use millpond_connector::error::Result;
 use millpond_connector::source::{
     BlockId, Chunks, Decode, FedRecord, MalformedRecord, OnMalformed, OwnedRecord, Prefetch, RecordRef, SourceOutput,
@@ -42,8 +41,8 @@ impl<D: Decode> DecodeBlocks<D::Item> for D {
 pub(crate) struct Decoder<T> {
     decode: Arc<dyn DecodeBlocks<T>>,
     pub(crate) on_malformed: OnMalformed,
-    /// Set if skipping is only the default of the source.
-    pub(crate) doubt: Option<Doubt>,
+    /// The records are the lines of a socket.
+    pub(crate) has_lines: bool,
     pub(crate) former: Vec<Former<T>>,
     /// The first block that a start reads again.
     replayed: Option<BlockId>,
@@ -57,12 +56,12 @@ impl<T> Clone for Decoder<T> {
 
 impl<T> Decoder<T> {
     pub(crate) fn new(decode: impl DecodeBlocks<T> + 'static, on_malformed: OnMalformed) -> Self {
-        Decoder { decode: Arc::new(decode), on_malformed, doubt: None, former: Vec::new(), replayed: None }
+        Decoder { decode: Arc::new(decode), on_malformed, has_lines: false, former: Vec::new(), replayed: None }
     }
 
     /// Returns another decoder with the same policy.
     pub(crate) fn replaced<U>(&self, decode: impl DecodeBlocks<U> + 'static) -> Decoder<U> {
-        Decoder { doubt: self.doubt, ..Decoder::new(decode, self.on_malformed) }
+        Decoder { has_lines: self.has_lines, ..Decoder::new(decode, self.on_malformed) }
     }
 
     pub(crate) fn prefetch(&mut self, prefetch: &Prefetch<'_>) {
@@ -75,9 +74,15 @@ impl<T> Decoder<T> {
         self.decode.check(start, &blocks.into_iter().flatten().copied().collect::<Vec<_>>(), &self.former)
     }
 
+    fn chunks<'a>(&self, out: &'a mut dyn SourceOutput<T>) -> Chunks<'a, T> {
+        // A socket has skipped malformed lines by default when such a batch was committed.
+        let was_skipped = self.has_lines && out.legacy().is_committed;
+        Chunks::new(out, if was_skipped { OnMalformed::Skip } else { self.on_malformed })
+    }
+
     /// Decodes a block into `out`. Returns the number of its records.
     pub(crate) fn decode(&self, payload: &Payload<'_>, out: &mut dyn SourceOutput<T>) -> Result<u64> {
-        let mut chunks = Chunks::new(out, self.on_malformed).with_doubt(self.doubt);
+        let mut chunks = self.chunks(out);
         self.decode.block(payload, &self.former, &mut chunks)?;
         Ok(chunks.finish()? + payload.repeated.len() as u64)
     }
@@ -89,7 +94,7 @@ impl<T> Decoder<T> {
         repeated: &mut &[bool],
         out: &mut dyn SourceOutput<T>,
     ) -> Result<()> {
-        let mut chunks = Chunks::new(out, self.on_malformed).with_doubt(self.doubt);
+        let mut chunks = self.chunks(out);
         for record in records {
             match Payload::relayed(record)? {
                 Some(payload) => self.decode.block(&payload.without(repeated)?, &self.former, &mut chunks)?,
@@ -105,7 +110,7 @@ impl<T> Decoder<T> {
 
     /// Decodes records fed by a test.
     pub(crate) fn decode_fed(&self, records: &[FedRecord], out: &mut dyn SourceOutput<T>) -> Result<()> {
-        let mut chunks = Chunks::new(out, self.on_malformed).with_doubt(self.doubt);
+        let mut chunks = self.chunks(out);
         self.decode.fed(records, &mut chunks)?;
         chunks.finish().map(drop)
     }

@@ -33,8 +33,7 @@ impl<T> ChannelSource<T> {
         self
     }
 
-    /// Skips and counts the records that cannot be decoded, such as those that an older release has acknowledged without
-    /// checking them. Records of another shape are never skipped.
+    /// Skips and counts the records that cannot be decoded. Records of another shape are never skipped.
     #[must_use]
     pub fn skip_malformed(mut self) -> Self {
         self.decoder.on_malformed = millpond_connector::source::OnMalformed::Skip;

@@ -266,7 +266,7 @@ impl<T> ReceiverHandle<T> {
         self.lifecycle.subscribed();
     }
 
-    /// Returns the doubts of the source. Pass a refusal to [`fail`](Self::fail).
+    /// Returns the counters of the source.
     #[doc(hidden)]
     pub fn doubts(&self) -> &Doubts {
         &self.outside.doubts

@@ -62,7 +62,7 @@ impl Intake {
             let block = start.blocks.read(id)?;
             let bytes = block.payload.len() as u64;
             let position = match payload::version(&start.name, &block.payload)? {
-                1 => positions::from_version_1(self.producers, &block.position)?,
+                1 => super::legacy::from_version_1(self.producers, &block.position)?,
                 _ => block.position,
             };
             let arrived = noted_arrival(start, id).unwrap_or_else(|| batch_now(&start.blocks, &*start.clock));

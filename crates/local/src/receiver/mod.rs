@@ -24,6 +24,7 @@ mod former_types;
 mod handle;
 mod ids;
 mod intake;
+mod legacy;
 mod lifecycle;
 mod limits;
 mod logger;
@@ -68,7 +69,6 @@ use self::lifecycle::Lifecycle;
 use self::limits::Limits;
 use self::positions::Producers;
 use self::values::Values;
-use millpond_connector::doubt::Doubt;
 use millpond_connector::error::{BoxError, Error, ErrorKind, Result};
 use millpond_connector::source::{Decode, DecodeWith, Json, OnMalformed, OwnedRecord, Raw, RecordRef, Utf8};
 
@@ -383,12 +383,14 @@ impl<R: Receiver, T> ReceiverSource<R, T> {
     }
 
     /// Skips and counts malformed records instead of stopping.
-    pub fn skip_malformed(self) -> Self {
-        self.skip_with(None)
+    pub fn skip_malformed(mut self) -> Self {
+        self.decoder.on_malformed = OnMalformed::Skip;
+        self
     }
 
-    pub(crate) fn skip_with(mut self, doubt: Option<Doubt>) -> Self {
-        (self.decoder.on_malformed, self.decoder.doubt) = (OnMalformed::Skip, doubt);
+    /// Marks the source as that of a socket.
+    pub(crate) fn of_lines(mut self) -> Self {
+        self.decoder.has_lines = true;
         self
     }
 

@@ -26,8 +26,6 @@ pub(super) struct Numbers {
     runs: VecDeque<(u64, u64)>,
     /// There may have been runs before these.
     has_forgotten: bool,
-    /// The producer has pushed a number that was passed over, so its forgotten ones are not taken for repetitions.
-    pub(super) was_out_of_order: bool,
 }
 
 impl Numbers {
@@ -72,7 +70,8 @@ impl Numbers {
         let mut bytes = [&above.to_le_bytes()[..], &[VERSION]].concat();
         let step = |(first, last): &(u64, u64)| (std::mem::replace(&mut above, *first) - last, last - first);
         let steps: Vec<_> = self.runs.iter().rev().take(runs).map(step).collect();
-        let fields = (self.has_forgotten || self.runs.len() > runs, self.was_out_of_order, steps);
+        // The second flag is unused.
+        let fields = (self.has_forgotten || self.runs.len() > runs, false, steps);
         codec::encode(&fields, &mut bytes).expect("a short list of integers can be encoded");
         bytes
     }
@@ -80,19 +79,19 @@ impl Numbers {
     pub(super) fn decode(position: &[u8]) -> Result<Self> {
         let mut bytes = Reader::new("the position of a producer", position);
         let mut above = bytes.u64()?;
-        // Version 1 has only the last number.
+        // Version 1 has only the last number, and says that every number up to it is a repetition.
         if bytes.end().is_ok() {
-            return Ok(Numbers { runs: [(above, above)].into(), has_forgotten: true, was_out_of_order: false });
+            return Ok(Numbers { runs: [(0, above)].into(), has_forgotten: false });
         }
         bytes.version(VERSION)?;
-        let (has_forgotten, was_out_of_order, steps): (_, _, Vec<(u64, u64)>) = codec::decode(bytes.rest())?;
+        let (has_forgotten, _, steps): (_, bool, Vec<(u64, u64)>) = codec::decode(bytes.rest())?;
         let mut runs = VecDeque::new();
         for (distance, length) in steps {
             let first = above.checked_sub(distance).and_then(|last| last.checked_sub(length));
             above = first.ok_or_else(|| bytes.broken("it has a number below 0"))?;
             runs.push_front((above, above + length));
         }
-        Ok(Numbers { runs, has_forgotten, was_out_of_order })
+        Ok(Numbers { runs, has_forgotten })
     }
 }
 
@@ -110,7 +109,7 @@ mod tests {
         let known = |bytes: &[u8]| [0, 3, 5, 7, 8].map(|number| Numbers::decode(bytes).unwrap().find(number));
         assert_eq!(known(&bytes), [PassedOver, Accepted, PassedOver, Accepted, New]);
         assert_eq!(known(&numbers.encode(1)), [Forgotten, Forgotten, Forgotten, Accepted, New]);
-        assert_eq!(known(&bytes[..8]), known(&numbers.encode(1)), "version 1");
+        assert_eq!(known(&bytes[..8]), [Accepted, Accepted, Accepted, Accepted, New], "version 1");
         assert!((0..bytes.len()).all(|length| length == 8 || Numbers::decode(&bytes[..length]).is_err()));
 
         numbers.undo_after(2);

@@ -1,7 +1,6 @@
 //! Chooses the partitions of a relay for pushes. Only those in the same partition keep their order.
 
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
 
 use millpond_connector::codec::KeyCodec;
 use millpond_connector::error::{Error, ErrorKind, Result};
@@ -36,49 +35,36 @@ impl<T: Send + 'static> ChannelSource<T> {
         self
     }
 
-    /// `spreads` says by the first push whether each process takes a partition of its own.
-    pub(super) fn writer_to(&self, relay: &dyn Relay, spreads: &Arc<AtomicBool>) -> Result<Box<dyn RelayWriter>> {
+    pub(super) fn writer_to(&self, relay: &dyn Relay) -> Result<Box<dyn RelayWriter>> {
         // The first task remembers all ids.
         if self.id_retention.is_some() {
             return relay.first_task_writer();
         }
-        let by_key = self.key_of.clone().map(|key_of| (key_of, self.decoder.clone()));
-        Ok(Box::new(Writer {
-            chosen: relay.shared_writer(),
-            to_first: relay.first_task_writer().ok(),
-            spreads: spreads.clone(),
-            by_key,
-        }))
+        Ok(match self.key_of.clone() {
+            Some(key_of) => Box::new(ByKey { writer: relay.shared_writer(), key_of, decoder: self.decoder.clone() }),
+            // A relay without partitions has only the one kind of writer.
+            None => relay.first_task_writer().unwrap_or_else(|_| relay.shared_writer()),
+        })
     }
 }
 
-struct Writer<T> {
-    chosen: Box<dyn RelayWriter>,
-    /// The other choice, until the first push.
-    to_first: Option<Box<dyn RelayWriter>>,
-    spreads: Arc<AtomicBool>,
-    by_key: Option<(KeyOf<T>, Decoder<T>)>,
+/// Writes each push to the partition of its key.
+struct ByKey<T> {
+    writer: Box<dyn RelayWriter>,
+    key_of: KeyOf<T>,
+    decoder: Decoder<T>,
 }
 
-impl<T> RelayWriter for Writer<T> {
+impl<T> RelayWriter for ByKey<T> {
     fn set_header(&mut self, name: &'static str, value: &'static str) -> bool {
-        self.chosen.set_header(name, value)
-            && self.to_first.as_mut().is_none_or(|writer| writer.set_header(name, value))
+        self.writer.set_header(name, value)
     }
 
-    fn write(&mut self, values: &[Vec<u8>], positions: &[u8]) -> Result<()> {
-        if let Some((key_of, decoder)) = &self.by_key {
-            let records = Vec::from_iter(
-                values.iter().map(|value| OwnedRecord { value: Some(value.clone()), ..OwnedRecord::default() }),
-            );
-            let mut keys = Keys(key_of, Vec::new());
-            decoder.decode_relayed(&records, &mut &[][..], &mut keys)?;
-            return self.chosen.write_by_key(values, &keys.1);
-        }
-        if let Some(to_first) = self.to_first.take().filter(|_| !self.spreads.load(Ordering::Relaxed)) {
-            self.chosen = to_first;
-        }
-        self.chosen.write(values, positions)
+    fn write(&mut self, values: &[Vec<u8>], _: &[u8]) -> Result<()> {
+        let record = |value: &Vec<u8>| OwnedRecord { value: Some(value.clone()), ..OwnedRecord::default() };
+        let mut keys = Keys(&self.key_of, Vec::new());
+        self.decoder.decode_relayed(&Vec::from_iter(values.iter().map(record)), &mut &[][..], &mut keys)?;
+        self.writer.write_by_key(values, &keys.1)
     }
 }
 

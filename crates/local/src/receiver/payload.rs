@@ -15,7 +15,7 @@ const VERSION: u8 = 2;
 const HEADER: usize = 2;
 /// In the place of the codec: the only record has ids, and then the block that they belong to.
 const WITH_IDS: u8 = 6;
-/// The header with the shape of a value in the topic of a relay. Members of an older release ignore it.
+/// The header with the shape of a value in the topic of a relay.
 pub(crate) const SHAPE_HEADER: &str = "shape";
 /// Marks a truncated record.
 const CUT: u32 = 1 << 31;

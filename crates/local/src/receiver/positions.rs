@@ -19,12 +19,12 @@ const MAX_BYTES: usize = 1 << 20;
 /// Bytes that a plan needs for each position, in addition to the name and the position.
 const OVERHEAD: usize = 8;
 
-/// What the blocks of version 1 had as position.
+/// Whose positions a source has.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Producers {
-    /// The position of a receiver, without a partition.
+    /// Those of a receiver.
     One,
-    /// The last sequence number of each producer of a channel.
+    /// The sequence numbers of each producer of a channel.
     Many,
 }
 
@@ -99,20 +99,6 @@ pub(crate) fn decode(of_block: &[u8]) -> Result<Vec<(&str, &[u8])>> {
     Ok(positions)
 }
 
-/// Converts the position of a block of version 1.
-pub(crate) fn from_version_1(producers: Producers, of_block: &[u8]) -> Result<Vec<u8>> {
-    if of_block.is_empty() {
-        return Ok(Vec::new());
-    }
-    if producers == Producers::One {
-        return Ok(encode(&[(RECEIVER, of_block)]));
-    }
-    let mut bytes = Reader::new("the numbers of a block of pushed records", of_block);
-    let numbers = bytes.list(|bytes| Ok((bytes.text()?, bytes.fixed::<8>()?)))?;
-    bytes.end()?;
-    Ok(encode(&numbers.iter().map(|(producer, number)| (&**producer, &number[..])).collect::<Vec<_>>()))
-}
-
 /// Limits the total size of a source's positions.
 #[derive(Debug, Default)]
 pub(crate) struct Sizes {
@@ -158,16 +144,6 @@ impl Sizes {
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    #[test]
-    fn positions_of_version_1_can_still_be_read() {
-        let one = from_version_1(Producers::One, b"at 7").unwrap();
-        assert_eq!(decode(&one).unwrap(), [(RECEIVER, &b"at 7"[..])]);
-        let many = [1, 0, 0, 0, 4, 0, 0, 0, b't', b'i', b'l', b'l', 9, 0, 0, 0, 0, 0, 0, 0];
-        let many = from_version_1(Producers::Many, &many).unwrap();
-        assert_eq!(decode(&many).unwrap(), [("till", &9_u64.to_le_bytes()[..])]);
-        assert_eq!(from_version_1(Producers::Many, &[]).unwrap(), [0; 0]);
-    }
 
     #[test]
     fn a_plan_has_the_newest_position_of_each_partition_and_none_of_a_forgotten_one() {

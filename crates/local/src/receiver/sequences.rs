@@ -8,7 +8,6 @@ use super::claims::Claims;
 use super::numbers::{Known, Numbers};
 use super::positions::Positions;
 use super::ticket::{SharedResult, Ticket};
-use millpond_connector::doubt::{Doubt, Doubts};
 use millpond_connector::error::{Error, ErrorKind, Result};
 
 /// Limited because every plan lists all producers.
@@ -47,13 +46,11 @@ pub(super) struct Sequences {
     pub(super) claims: Claims,
     /// Other processes push too, and their numbers are unknown here.
     pub(super) are_refused: bool,
-    doubts: Doubts,
 }
 
 impl Sequences {
     /// Continues from the positions of a channel.
     pub(crate) fn recover(&mut self, positions: &Positions) -> Result<()> {
-        self.doubts = Doubts::here();
         for (name, position) in positions.iter() {
             let numbers = Numbers::decode(position)?;
             self.producers.insert(name.to_owned(), Producer { logged: numbers.last(), numbers, ..Producer::default() });
@@ -100,23 +97,17 @@ impl Sequences {
     }
 
     /// Refuses a number that is neither new nor a repetition.
-    pub(crate) fn check_order(&mut self, name: &str, number: u64) -> Result<()> {
-        let Some(Producer { numbers, .. }) = self.producers.get_mut(name) else { return Ok(()) };
+    pub(crate) fn check_order(&self, name: &str, number: u64) -> Result<()> {
+        let Some(Producer { numbers, .. }) = self.producers.get(name) else { return Ok(()) };
         let verdict = match numbers.find(number) {
             Known::New | Known::Accepted => return Ok(()),
             Known::PassedOver => "was passed over, and its record is not in the log",
-            Known::Forgotten if numbers.was_out_of_order => "may have been passed over, and is too old to tell",
-            Known::Forgotten => {
-                let detail =
-                    "a number is too old to tell whether it was logged, so its push is dropped as a repetition";
-                return self.doubts.raise(Doubt::OLD_PUSH_NUMBER, 1, detail);
-            }
+            Known::Forgotten => "may have been passed over, and is too old to tell",
         };
-        numbers.was_out_of_order = true;
         let last = numbers.last().unwrap_or(0);
         let what = format!(
             "number {number} of producer `{name}` {verdict}: the producer is at {last}. Give a record that is missing a higher \
-             number. If pushes can overtake each other, set id_retention on the channel, and push with ids instead of numbers"
+             number. If numbers have gaps or pushes can overtake each other, set id_retention on the channel, and push with ids instead of numbers"
         );
         Err(Error::new(ErrorKind::Program, what))
     }

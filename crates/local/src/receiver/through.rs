@@ -2,7 +2,6 @@
 
 use std::fmt;
 use std::marker::PhantomData;
-use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::task::Waker;
 use std::time::Duration;
@@ -14,10 +13,10 @@ use super::positions::{self, Positions};
 use super::{ChannelSource, Receiver, ReceiverSource, partition};
 use millpond_connector::clock::SystemClock;
 use millpond_connector::cluster::Task;
-use millpond_connector::doubt::{Doubt, Doubts};
 use millpond_connector::error::{Error, ErrorKind, Result};
 use millpond_connector::guard;
 use millpond_connector::log::{BlockLog, Budget, MemoryBatchLog};
+use millpond_connector::remedy::{ON_THE_BUILDER, Term};
 use millpond_connector::source::{
     Division, FedRecord, FormerPositions, MalformedRecord, NextTime, OwnedRecord, PartitionPosition, PassedOver, Plan,
     PlanRequest, Prefetch, RecordId, Relay, RelayWriter, Replay, Source, SourceEvents, SourceOutput, SourcePartition,
@@ -27,7 +26,6 @@ use millpond_connector::time::BatchTime;
 
 /// The position that names the task whose receiver this one continues. Like an answer, it belongs to no partition.
 const FORMER: &str = "\0answers//receiver";
-const SPLITS: &str = "a batch takes its records from the topic, and can end inside of a transaction";
 
 /// A source whose records pass through a Kafka topic, so that it can run in a cluster.
 ///
@@ -41,11 +39,8 @@ pub struct Through<T, R = ()> {
     receiver: Mutex<Option<Box<dyn Relayed<Item = T>>>>,
     /// Takes pushes until the last clone is dropped, unless it could not start.
     channel: Option<Arc<Result<ChannelSource<T>>>>,
-    /// Whether pushes without a key go to a partition of their process.
-    spreads: Arc<AtomicBool>,
-    /// The same for this clone alone. The last one that joins a cluster decides.
-    wants_spread: bool,
-    has_transactions: bool,
+    /// The program may leave the topic that it had before.
+    accepts_change: bool,
     kind: PhantomData<fn() -> R>,
 }
 
@@ -56,9 +51,6 @@ trait Relayed: Source {
 
 impl<R: Receiver, T: Send + 'static> Relayed for ReceiverSource<R, T> {
     fn start_through(&mut self, relay: &dyn Relay, start: SourceStart) -> Result<()> {
-        if self.limits.is_unfinished.is_some() {
-            Doubt::SPLIT_TRANSACTIONS.raise(SPLITS)?;
-        }
         let (mut writer, mut stored) = relay.exclusive_writer(&start.application)?;
         if let Some(inherited) = start.positions.as_deref().filter(|_| stored.is_empty()) {
             stored = match inherited {
@@ -92,11 +84,7 @@ impl<R: Receiver, T: Send + 'static> ReceiverSource<R, T> {
     /// ```
     pub fn through(self, topic: impl Relay) -> Through<T, R> {
         let through = Through::new(Arc::new(topic), self.decoder.clone());
-        Through {
-            has_transactions: self.limits.is_unfinished.is_some(),
-            receiver: Mutex::new(Some(Box::new(self))),
-            ..through
-        }
+        Through { receiver: Mutex::new(Some(Box::new(self))), ..through }
     }
 }
 
@@ -137,7 +125,7 @@ impl<T: Send + 'static> ChannelSource<T> {
         };
         self.intake.lock().refuse_numbers();
         let through = Through::new(Arc::new(topic), self.decoder.clone());
-        let writer = self.writer_to(&*through.relay, &through.spreads);
+        let writer = self.writer_to(&*through.relay);
         let started = writer.and_then(|writer| forward(&self.intake, &start, writer, None));
         Through { channel: Some(Arc::new(started.map(|()| self))), ..through }
     }
@@ -195,9 +183,7 @@ impl<T, R> Through<T, R> {
             decoder,
             receiver: Mutex::default(),
             channel: None,
-            spreads: Arc::default(),
-            wants_spread: false,
-            has_transactions: false,
+            accepts_change: false,
             kind: PhantomData,
         }
     }
@@ -208,9 +194,14 @@ impl<T, R> Through<T, R> {
         former.map(|former| vec![former]).or_else(|| start.positions.take_if(|all| !self.relay.has_positions(all)))
     }
 
-    fn doubt_relay(&self, positions: &[PartitionPosition]) -> Result<()> {
-        let doubt = |topic| Doubt::CHANGED_RELAY.raise(format_args!("its records have gone through topic {topic}"));
-        self.relay.former(positions).map_or(Ok(()), doubt)
+    /// Refuses to continue the positions of another topic.
+    fn check_topic(&self, positions: &[PartitionPosition]) -> Result<()> {
+        let Some(former) = self.relay.former(positions).filter(|_| !self.accepts_change) else { return Ok(()) };
+        Err(Error::configuration(format!(
+            "its records have gone through topic {former}, and `through` now names another. Records that wait there would be lost, and a \
+             receiver would begin anew. Keep that topic, or accept this by starting once with {} {ON_THE_BUILDER}",
+            Term(".accept_changed_program()", "accept_changed_program=True")
+        )))
     }
 
     fn reader(&self) -> MutexGuard<'_, Box<dyn Source<Item = OwnedRecord>>> {
@@ -224,11 +215,7 @@ impl<T, R> Through<T, R> {
 
 impl<T> Clone for Through<T> {
     fn clone(&self) -> Self {
-        Through {
-            channel: self.channel.clone(),
-            spreads: self.spreads.clone(),
-            ..Through::new(Arc::clone(&self.relay), self.decoder.clone())
-        }
+        Through { channel: self.channel.clone(), ..Through::new(Arc::clone(&self.relay), self.decoder.clone()) }
     }
 }
 
@@ -263,21 +250,11 @@ impl<T: Send + 'static, R: 'static> Source for Through<T, R> {
     }
 
     fn join_cluster(&mut self) {
-        self.spreads.store(self.wants_spread, Ordering::Relaxed);
-        if self.has_transactions {
-            Doubts::here().foresee(Doubt::SPLIT_TRANSACTIONS, SPLITS);
-        }
         self.reader().join_cluster();
     }
 
     fn divide(&mut self, task: &Task) -> Result<()> {
         self.receiver().take_if(|_| task.number != 0);
-        let has_no_key =
-            matches!(self.channel.as_deref(), Some(Ok(ChannelSource { key_of: None, id_retention: None, .. })));
-        if has_no_key && !Doubt::UNORDERED_PUSHES.is_prevented() {
-            self.wants_spread = true;
-            Doubt::UNORDERED_PUSHES.raise("each process pushes to a partition of its own, so a push can overtake one that another has acknowledged")?;
-        }
         self.reader().divide(task)
     }
 
@@ -296,7 +273,7 @@ impl<T: Send + 'static, R: 'static> Source for Through<T, R> {
     }
 
     fn check_start(&self, positions: &[PartitionPosition]) -> Result<()> {
-        self.doubt_relay(positions)?;
+        self.check_topic(positions)?;
         self.reader().check_start(positions)
     }
 
@@ -335,7 +312,7 @@ impl<T: Send + 'static, R: 'static> Source for Through<T, R> {
             events: start.events.clone(),
             ..start
         };
-        self.doubt_relay(start.positions.as_deref().unwrap_or_default())?;
+        self.check_topic(start.positions.as_deref().unwrap_or_default())?;
         self.reader().start(start)?;
         self.receiver().as_mut().map_or(Ok(()), |receiver| receiver.start_through(&*self.relay, of_receiver))
     }
@@ -377,6 +354,7 @@ impl<T: Send + 'static, R: 'static> Source for Through<T, R> {
     }
 
     fn expect_use(&mut self, usage: Use<'_>) {
+        self.accepts_change |= matches!(usage, Use::AcceptedChange);
         self.receiver().iter_mut().for_each(|receiver| receiver.expect_use(usage));
     }
 

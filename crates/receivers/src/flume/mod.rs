@@ -51,7 +51,7 @@ pub struct FlumeSource {
     certificate: Option<Certificate>,
     idle_limit: Duration,
     connections_limit: usize,
-    on_large: Option<DataLoss>,
+    on_large: DataLoss,
 }
 
 /// PEM files.
@@ -72,7 +72,7 @@ impl FlumeSource {
             certificate: None,
             idle_limit: Duration::from_secs(10 * 60),
             connections_limit: 100,
-            on_large: None,
+            on_large: DataLoss::Stop,
         }
     }
 
@@ -116,15 +116,15 @@ impl FlumeSource {
     }
 
     /// Sets what happens to an event over 3 MiB.
-    /// Default: [`DataLoss::Skip`] with a doubt, and a stop in edition 2.
+    /// Default: [`DataLoss::Stop`].
     ///
     /// ```
     /// # use millpond::receivers::FlumeSource;
     /// # use millpond::source::DataLoss;
-    /// let source = FlumeSource::listen("0.0.0.0:4141").on_large_record(DataLoss::Stop).utf8();
+    /// let source = FlumeSource::listen("0.0.0.0:4141").on_large_record(DataLoss::Skip).utf8();
     /// ```
     pub fn on_large_record(mut self, policy: DataLoss) -> Self {
-        self.on_large = Some(policy);
+        self.on_large = policy;
         self
     }
 

@@ -207,7 +207,7 @@ impl Group<'_> {
     }
 }
 
-/// Sends the URL's login percent-decoded, or else literally, as earlier releases did.
+/// Sends the URL's login percent-decoded, or else literally, because a password may contain a `%`.
 fn log_in(options: &HttpSource, roots: &Roots, last: &Position) -> Result<Response<Body>, ureq::Error> {
     let has_header = options.headers.iter().any(|(name, _)| name.eq_ignore_ascii_case("authorization"));
     if let Some(login) = decoded_login(&options.url).filter(|_| !has_header) {

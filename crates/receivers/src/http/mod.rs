@@ -34,7 +34,7 @@ pub struct HttpSource {
     headers: Vec<(String, String)>,
     idle_limit: Duration,
     root_certificate: Option<PathBuf>,
-    on_large: Option<DataLoss>,
+    on_large: DataLoss,
 }
 
 crate::decoders!(HttpSource, HttpReceiver);
@@ -46,7 +46,7 @@ impl HttpSource {
             url: url.into(),
             headers: Vec::new(),
             idle_limit: Duration::from_secs(90),
-            on_large: None,
+            on_large: DataLoss::Stop,
             root_certificate: None,
         }
     }
@@ -83,15 +83,15 @@ impl HttpSource {
     }
 
     /// Sets what happens to an event over 3 MiB.
-    /// Default: [`DataLoss::Skip`] with a doubt, and a stop in edition 2.
+    /// Default: [`DataLoss::Stop`].
     ///
     /// ```
     /// # use millpond::receivers::HttpSource;
     /// # use millpond::source::DataLoss;
-    /// let source = HttpSource::get("https://api.example/stream").on_large_record(DataLoss::Stop).utf8();
+    /// let source = HttpSource::get("https://api.example/stream").on_large_record(DataLoss::Skip).utf8();
     /// ```
     pub fn on_large_record(mut self, policy: DataLoss) -> Self {
-        self.on_large = Some(policy);
+        self.on_large = policy;
         self
     }
 

@@ -45,7 +45,7 @@ pub struct KinesisSource {
     settings: Vec<(String, String)>,
     start: Start,
     on_loss: DataLoss,
-    on_large: Option<DataLoss>,
+    on_large: DataLoss,
     record_limit_bytes: usize,
     concurrent_reads: usize,
 }
@@ -72,7 +72,7 @@ impl KinesisSource {
             settings,
             start: Start::Oldest,
             on_loss: DataLoss::Stop,
-            on_large: None,
+            on_large: DataLoss::Stop,
             record_limit_bytes: RECORD_LIMIT_BYTES,
             concurrent_reads: 32,
         }
@@ -121,15 +121,15 @@ impl KinesisSource {
     }
 
     /// Sets what happens to a record over [`record_limit_bytes`](Self::record_limit_bytes).
-    /// Default: [`DataLoss::Skip`] with a doubt, and a stop in edition 2.
+    /// Default: [`DataLoss::Stop`].
     ///
     /// ```
     /// # use millpond::receivers::KinesisSource;
     /// # use millpond::source::DataLoss;
-    /// let source = KinesisSource::stream("orders").on_large_record(DataLoss::Stop).utf8();
+    /// let source = KinesisSource::stream("orders").on_large_record(DataLoss::Skip).utf8();
     /// ```
     pub fn on_large_record(mut self, policy: DataLoss) -> Self {
-        self.on_large = Some(policy);
+        self.on_large = policy;
         self
     }
 

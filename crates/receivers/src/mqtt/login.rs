@@ -42,7 +42,7 @@ pub(super) fn is_refusal(error: &ConnectionError) -> bool {
     matches!(error, ConnectionError::ConnectionRefused(code) if *code != ConnectReturnCode::ServiceUnavailable)
 }
 
-/// Connects with the percent-decoded login, or else with the literal one, which earlier releases sent.
+/// Connects with the percent-decoded login, or else with the literal one, because a password may contain a `%`.
 pub(super) fn log_in(options: MqttOptions, capacity: usize) -> Connected {
     let mut decoded = options.clone();
     if let Some(login) = options.credentials() {

@@ -31,8 +31,8 @@ pub struct MqttSource {
     url: String,
     client_id: String,
     topics: Vec<String>,
-    on_loss: Option<DataLoss>,
-    on_large: Option<DataLoss>,
+    on_loss: DataLoss,
+    on_large: DataLoss,
 }
 
 crate::decoders!(MqttSource, MqttReceiver);
@@ -49,32 +49,38 @@ impl MqttSource {
         topics: impl IntoIterator<Item = T>,
     ) -> Self {
         let topics = topics.into_iter().map(Into::into).collect();
-        MqttSource { url: url.into(), client_id: client_id.into(), topics, on_loss: None, on_large: None }
+        MqttSource {
+            url: url.into(),
+            client_id: client_id.into(),
+            topics,
+            on_loss: DataLoss::Stop,
+            on_large: DataLoss::Stop,
+        }
     }
 
-    /// Sets what happens when the broker has lost the session, and any messages in it.
-    /// Default: [`DataLoss::Skip`] with a doubt, and a stop in edition 2.
+    /// Sets what happens when the broker has lost the session and any messages in it, or grants only quality of service 0.
+    /// Default: [`DataLoss::Stop`].
     ///
     /// ```
     /// # use millpond::receivers::MqttSource;
     /// # use millpond::source::DataLoss;
-    /// let source = MqttSource::subscribe("mqtt://broker", "pond", ["a"]).on_data_loss(DataLoss::Stop).utf8();
+    /// let source = MqttSource::subscribe("mqtt://broker", "pond", ["a"]).on_data_loss(DataLoss::Skip).utf8();
     /// ```
     pub fn on_data_loss(mut self, policy: DataLoss) -> Self {
-        self.on_loss = Some(policy);
+        self.on_loss = policy;
         self
     }
 
     /// Sets what happens to a message over 3 MiB.
-    /// Default: [`DataLoss::Skip`] with a doubt, and a stop in edition 2.
+    /// Default: [`DataLoss::Stop`].
     ///
     /// ```
     /// # use millpond::receivers::MqttSource;
     /// # use millpond::source::DataLoss;
-    /// let source = MqttSource::subscribe("mqtt://broker", "pond", ["a"]).on_large_record(DataLoss::Stop).utf8();
+    /// let source = MqttSource::subscribe("mqtt://broker", "pond", ["a"]).on_large_record(DataLoss::Skip).utf8();
     /// ```
     pub fn on_large_record(mut self, policy: DataLoss) -> Self {
-        self.on_large = Some(policy);
+        self.on_large = policy;
         self
     }
 

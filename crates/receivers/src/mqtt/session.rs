@@ -2,8 +2,9 @@
 
 use std::time::{Duration, Instant};
 
-use millpond_connector::source::OwnedRecord;
-use millpond_connector::{Doubt, Result};
+use millpond_connector::remedy::SKIP_LOSS;
+use millpond_connector::source::{DataLoss, OwnedRecord};
+use millpond_connector::{Error, Result};
 use rumqttc::{
     Client, Connection, Event, MqttOptions, Outgoing, Packet, Publish, QoS, SubscribeFilter, SubscribeReasonCode,
 };
@@ -23,7 +24,7 @@ pub(super) const SUBSCRIBE_LIMIT: Duration = Duration::from_secs(10);
 const ACKNOWLEDGE_LIMIT: Duration = Duration::from_secs(2);
 /// Name of a position that exists while the session may lack subscriptions. Any attempt to connect can create an empty
 /// session, which the broker calls present from then on.
-const DOUBT: &str = "session";
+const SESSION: &str = "session";
 const UNCONFIRMED: &[u8] = b"unconfirmed";
 /// The session was lost, and the program has not accepted that yet.
 const LOST: &[u8] = b"lost";
@@ -35,10 +36,10 @@ pub(super) fn run(source: &MqttSource, options: MqttOptions, access: &mut Access
     if known == source.topics {
         handle.report_subscribed();
     }
-    let doubt = handle.partition(DOUBT);
-    let former_doubt = doubt.last_position();
-    if former_doubt.is_none() {
-        doubt.store_batch_with_position(&[], UNCONFIRMED)?;
+    let mark = handle.partition(SESSION);
+    let former_mark = mark.last_position();
+    if former_mark.is_none() {
+        mark.store_batch_with_position(&[], UNCONFIRMED)?;
     }
     let (client, connection, has_session) =
         log_in(options, usize::from(u16::MAX) + known.len() + 2).map_err(|error| {
@@ -51,17 +52,17 @@ pub(super) fn run(source: &MqttSource, options: MqttOptions, access: &mut Access
             );
             access.refused(what, Instant::now())
         })?;
-    if !known.is_empty() && (!has_session || former_doubt.as_deref() == Some(LOST)) {
-        doubt.store_batch_with_position(&[], LOST)?;
+    if !known.is_empty() && (!has_session || former_mark.as_deref() == Some(LOST)) {
+        mark.store_batch_with_position(&[], LOST)?;
         let what = "the broker has lost the session: messages since the last connection may be missing";
-        policy::gap(handle, policy::or_doubt(handle, source.on_loss, Doubt::LOST_SESSION, what)?, what)?;
+        policy::gap(handle, source.on_loss, what)?;
         handle.forget_position()?;
-        doubt.store_batch_with_position(&[], UNCONFIRMED)?;
+        mark.store_batch_with_position(&[], UNCONFIRMED)?;
         known.clear();
     }
-    if former_doubt.is_none() && known == source.topics {
+    if former_mark.is_none() && known == source.topics {
         access.granted();
-        doubt.forget_position()?;
+        mark.forget_position()?;
     } else {
         // In this order, a topic that an old and a new filter match is subscribed at all times.
         let filters = source.topics.iter().map(|topic| SubscribeFilter::new(topic.clone(), QoS::AtLeastOnce));
@@ -141,7 +142,11 @@ impl<'a> Session<'a> {
                     let what = format!(
                         "the broker grants only quality of service 0 for {topic}, so messages can be lost unnoticed"
                     );
-                    self.handle.doubts().raise(Doubt::UNRELIABLE_SUBSCRIPTION, 1, &what)?;
+                    if self.source.on_loss == DataLoss::Stop {
+                        return Err(Error::configuration(format!(
+                            "{what}. Let it grant 1 (max_qos in Mosquitto), or accept such a loss with {SKIP_LOSS}"
+                        )));
+                    }
                     self.handle.report_error(what);
                 }
                 Some(SubscribeReasonCode::Success(_)) => {}
@@ -156,15 +161,12 @@ impl<'a> Session<'a> {
         self.handle.store_batch_with_position(&[], self.source.topics.join("\n").as_bytes())?;
         self.handle.report_subscribed();
         // Otherwise the next connection asks again.
-        if is_reliable { self.handle.partition(DOUBT).forget_position() } else { Ok(()) }
+        if is_reliable { self.handle.partition(SESSION).forget_position() } else { Ok(()) }
     }
 
     fn add(&mut self, message: Publish) -> Result<()> {
+        // The session can still have messages of a topic that the program no longer reads.
         let is_wanted = self.source.topics.iter().any(|filter| matches(filter, &message.topic));
-        if !is_wanted {
-            let what = format!("the session has messages of other topics, such as {:?}", message.topic);
-            self.handle.doubts().raise(Doubt::UNSUBSCRIBED_MESSAGES, 1, what)?;
-        }
         self.owes_retained |= message.retain && (message.dup || self.repeated.is_empty());
         let is_repeated =
             message.retain && !self.owes_retained && self.repeated.iter().any(|filter| matches(filter, &message.topic));

@@ -238,15 +238,15 @@ impl KeyCodec {
             || structure.special(structure.root()) == Some(Special::Datum) && super::take(&mut key).is_some_and(has_one)
     }
 
-    /// Returns whether a decimal has another spelling in a key than in its encoding.
+    /// Appends a key in its own spelling, like [`Codec::encode_stable`]. Equal keys can have different bytes then.
     #[doc(hidden)]
     #[inline]
-    pub fn has_shortened<K: Serialize + ?Sized>(&self, key: &K, encoded: &[u8]) -> Result<bool> {
-        if self.is_bincode || !self.has_decimal(encoded) {
-            return Ok(false);
+    pub fn encode_as_written<K: Serialize + ?Sized>(&self, key: &K, out: &mut Vec<u8>) -> Result<()> {
+        if self.of.shape.is_simple {
+            super::encode(key, out)
+        } else {
+            self.of.encode(&key, Purpose::Stable, Trial::UnlessProven, out)
         }
-        let mut exact = Vec::new();
-        self.with_exact_decimals().encode_any(&key, &mut exact).map(|()| exact != encoded)
     }
 
     /// Returns the shape of the keys.

@@ -24,7 +24,7 @@ use crate::stream::{Fingerprint, Graph, GraphParts, Home, Readable, Replace};
 use crate::testing::TestHooks;
 use millpond_connector::clock::{Clock, SystemClock};
 use millpond_connector::cluster::{ClusterStorage, IntoClusterStorage, MemberSettings, SHARDS, TaskStorage};
-use millpond_connector::doubt::{Doubts, RaisedDoubt};
+use millpond_connector::doubt::Doubts;
 use millpond_connector::error::{Error, Result};
 
 use millpond_connector::remedy::{CALL, setting};
@@ -35,8 +35,6 @@ pub struct InCluster {
     pub(super) storage: Result<ClusterStorage>,
     /// The id and the storage of the application to continue.
     predecessor: Option<(String, Result<ClusterStorage>)>,
-    /// The doubts about the storage. They wait for `open`, because the edition may be set later.
-    raised: Vec<RaisedDoubt>,
     savepoint: Option<String>,
     pub(super) port: Option<Port>,
 }
@@ -71,8 +69,7 @@ impl Builder {
     /// # }
     /// ```
     pub fn cluster(self, cluster: impl IntoClusterStorage) -> Builder<InCluster> {
-        let (storage, raised) = Doubts::default().watch(|| cluster.into_storage());
-        let cluster = InCluster { storage, predecessor: None, raised, savepoint: None, port: None };
+        let cluster = InCluster { storage: cluster.into_storage(), predecessor: None, savepoint: None, port: None };
         let Builder { settings, clock, hooks, listeners, runtime, resources, .. } = self;
         #[cfg(feature = "console")]
         let console = self.console;
@@ -197,13 +194,12 @@ impl Builder<InCluster> {
             hooks,
             listeners,
             runtime,
-            cluster: InCluster { storage, predecessor, raised, savepoint, port },
+            cluster: InCluster { storage, predecessor, savepoint, port },
             ..
         } = self;
         let storage = storage?;
         let doubts = settings.doubts();
-        doubts.run(|| settings.validate())?;
-        raised.iter().try_for_each(|one| doubts.raise(one.doubt, one.count, &one.detail))?;
+        settings.validate()?;
         directory::path_of(&settings)?;
         let (count, shards) = (storage.count, u32::from(SHARDS));
         if !(1..=shards).contains(&count) {
@@ -276,9 +272,9 @@ impl Builder<InCluster> {
         };
         let former_count =
             predecessor.as_ref().map(|(_, before)| before.count).filter(|before| count == 1 && *before > 1);
-        let divided = former_count.map(|count| tasks.describe_for(count, &doubts));
+        let divided = former_count.map(|count| tasks.describe_for(count));
         // All processes ask the sinks of the first task, which also has those that only it runs.
-        let sinks = predecessor.is_some().then(|| tasks.describe_for(count, &doubts));
+        let sinks = predecessor.is_some().then(|| tasks.describe_for(count));
         // Reports what is wrong with the pipeline here, and not on a thread of its first task.
         let (mut settings, storage) = tasks.settings_of(tasks.storage.only.as_ref().map_or(0, |only| only.start));
         let parts = described(&mut settings, &doubts, Some(&storage), Replace::default(), Box::new(&*tasks.describe))?;
@@ -373,14 +369,11 @@ impl Tasks {
         self.storage.member.heartbeat_timeout.unwrap_or(Duration::from_millis(default_ms))
     }
 
-    /// Describes the program for the first of so many tasks. It never runs like that, so its doubts do not count.
-    fn describe_for(&self, count: u32, doubts: &Doubts) -> Result<GraphParts> {
+    /// Describes the program for the first of so many tasks. It never runs like that.
+    fn describe_for(&self, count: u32) -> Result<GraphParts> {
         let storage = ClusterStorage { count, ..self.storage.clone() }.of_task(&self.settings.application, 0);
         let (mut settings, describe) = (self.settings.clone(), Box::new(&*self.describe));
-        doubts
-            .of_task()
-            .watch(|| described(&mut settings, &Doubts::here(), Some(&storage), Replace::default(), describe))
-            .0
+        described(&mut settings, &Doubts::default(), Some(&storage), Replace::default(), describe)
     }
 
     pub(super) fn settings_of(&self, number: u32) -> (Settings, TaskStorage) {

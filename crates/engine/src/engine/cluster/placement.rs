@@ -200,9 +200,7 @@ impl Placement {
         // A successor that cannot follow needs a last checkpoint (CL14).
         let is_awaited = me.role(number) == Some(Role::Owner)
             && now_ms >= task.move_from_ms
-            && successor.is_some_and(|peer| peer.role(number) == Some(Role::Standby))
-            // An older release may not read this one's checkpoints, and is about to be replaced.
-            && successor.is_some_and(|peer| peer.rules >= me.rules || me.is_leaving);
+            && successor.is_some_and(|peer| peer.role(number) == Some(Role::Standby));
         let expects_one = successor.is_some() || self.policy.session_ms.is_some() && staying().next().is_some();
         let must_go = self.leave_by_ms.is_some_and(|by_ms| now_ms >= by_ms || !expects_one);
         if is_awaited || must_go { Goal::HandOver } else { Goal::Own }

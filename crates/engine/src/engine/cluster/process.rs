@@ -13,10 +13,9 @@ use super::roster::Roster;
 use super::running::{Shared, Slot, State, Stop};
 use super::slot;
 use crate::engine::base::actor::Runtime;
-use crate::engine::base::plan_rules;
 use crate::engine::stored::directory;
 use crate::engine::task::control::{Control, Goal, ProcessLinks};
-use crate::engine::task::heartbeat::{Heartbeat, MEMBER, Role, TaskProgress, version_of_executable};
+use crate::engine::task::heartbeat::{Heartbeat, MEMBER, PROTOCOL, Role, TaskProgress, version_of_executable};
 use crate::engine::task::member::no_last_checkpoint;
 use millpond_connector::cluster::{Membership, Tail};
 use millpond_connector::error::{Error, ErrorKind, Result};
@@ -71,8 +70,7 @@ impl Process {
         let (storage, application) = (&tasks.storage, &tasks.settings.application);
         let is_locked = tasks.is_alone_in_directory();
         let lock = if is_locked { Some(DirectoryLock::acquire(&directory::path_of(&tasks.settings)?)?) } else { None };
-        let doubts = tasks.resources.doubts.clone().unwrap_or_default();
-        doubts.run(|| storage.tasks.create(application, storage.count)).map_err(|error| tasks.with_missing(error))?;
+        storage.tasks.create(application, storage.count).map_err(|error| tasks.with_missing(error))?;
         let log = storage.tasks.members(application)?;
         let version = storage.member.program_version.clone().map_or_else(version_of_executable, Ok)?;
         let (runtime, mut id) = (tasks.runtime.clone(), [0; 16]);
@@ -82,7 +80,7 @@ impl Process {
             address: storage.member.address.clone().unwrap_or_else(host_and_process),
             version: version.clone(),
             port,
-            rules: plan_rules::NEWEST,
+            protocol: PROTOCOL,
             timeout_ms: tasks.heartbeat_timeout().as_millis() as u64,
             task_count: storage.count,
             ..Heartbeat::default()
@@ -92,13 +90,7 @@ impl Process {
             tail: log.tail()?,
             shared: Arc::new(Shared::new(
                 tasks.clone(),
-                ProcessLinks {
-                    log,
-                    version,
-                    oldest_rules: plan_rules::NEWEST.into(),
-                    turn: bounded(1),
-                    runtime: runtime.clone(),
-                },
+                ProcessLinks { log, version, turn: bounded(1), runtime: runtime.clone() },
                 Roster::new(&id),
             )),
             membership: None,
@@ -118,6 +110,7 @@ impl Process {
             tasks,
         };
         process.await_own_heartbeat()?;
+        process.await_outdated_members()?;
         Ok(process)
     }
 
@@ -149,6 +142,29 @@ impl Process {
              its batch times. Set the clock",
             off_ms / 1000
         )))
+    }
+
+    /// Refuses to run beside a member with an older protocol. One that was killed looks alive until its heartbeat times out, so only
+    /// a further heartbeat proves that it runs.
+    fn await_outdated_members(&mut self) -> Result<()> {
+        let joined_ms = self.shared.lock().roster.now_ms;
+        loop {
+            let state = self.shared.lock();
+            let Some((member, heard_ms)) = state.roster.outdated().max_by_key(|(_, heard_ms)| *heard_ms) else {
+                return Ok(());
+            };
+            let address = member.address.clone();
+            drop(state);
+            if heard_ms > joined_ms || self.runtime.now() - self.since > JOIN_LIMIT {
+                self.shared.links.log.append(&self.key, None, PATIENCE);
+                return Err(Error::configuration(format!(
+                    "process {address} of this application runs an older version of Millpond, which cannot read what this one \
+                     writes. Stop all processes of the application first, and then start them with this version"
+                )));
+            }
+            self.send_heartbeat();
+            self.listen()?;
+        }
     }
 
     /// Joins the group, and starts the thread. `console` lives as long as it.
@@ -223,7 +239,6 @@ impl Process {
                 break;
             }
         }
-        self.shared.links.set_oldest_rules(self.shared.lock().roster.oldest_rules(self.me.rules));
         Ok(())
     }
 

@@ -5,7 +5,7 @@
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
-use crate::engine::task::heartbeat::{ATTEMPT, Attempt, Heartbeat, MEMBER, Role};
+use crate::engine::task::heartbeat::{ATTEMPT, Attempt, Heartbeat, MEMBER, PROTOCOL, Role};
 use crate::orders::{self, GivenOrder};
 use millpond_connector::cluster::TailRecord;
 
@@ -44,6 +44,7 @@ pub(super) struct Owner {
 #[derive(Clone, Debug)]
 struct Seen {
     heartbeat: Heartbeat,
+    heard_ms: u64,
     alive_until_ms: u64,
     had_grace: bool,
 }
@@ -99,7 +100,7 @@ impl Roster {
             }
         }
         let alive_until_ms = time_ms.saturating_add(heartbeat.timeout_ms);
-        self.members.insert(id.to_owned(), Seen { heartbeat, alive_until_ms, had_grace: false });
+        self.members.insert(id.to_owned(), Seen { heartbeat, heard_ms: time_ms, alive_until_ms, had_grace: false });
     }
 
     /// Returns the newest epoch of a task.
@@ -187,10 +188,10 @@ impl Roster {
             && !self.expects_death_within(me.timeout_ms / 2)
     }
 
-    /// Returns the lowest number of rules, at most `own`. A process that has just died counts, because it may start again.
-    pub(super) fn oldest_rules(&self, own: u8) -> u8 {
-        let counts = |seen: &&Seen| (1..=seen.alive_until_ms.saturating_add(FORGET_MS)).contains(&self.now_ms);
-        self.members.values().filter(counts).map(|seen| seen.heartbeat.rules).fold(own, u8::min)
+    /// Returns the members with an older protocol that count as alive, each with the time of its newest heartbeat.
+    pub(super) fn outdated(&self) -> impl Iterator<Item = (&Heartbeat, u64)> {
+        let is_outdated = |seen: &&Seen| seen.heartbeat.protocol < PROTOCOL && seen.alive_until_ms >= self.now_ms;
+        self.members.values().filter(is_outdated).map(|seen| (&seen.heartbeat, seen.heard_ms))
     }
 
     /// Removes a process that has been dead for long, and returns its id.

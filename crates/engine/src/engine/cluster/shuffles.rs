@@ -17,8 +17,8 @@ use crate::engine::stored::record::{TaskHistory, TaskRecord};
 use crate::stream::{GraphParts, Inbox, PROGRESS, Route, route_of_event, unlabelled};
 use millpond_connector::cluster::{ClusterStorage, Shuffled, TaskStorage};
 use millpond_connector::controls;
-use millpond_connector::doubt::Doubt;
 use millpond_connector::error::{Error, ErrorKind, Result};
+use millpond_connector::remedy::{ON_THE_BUILDER, Term};
 use millpond_connector::source::PartitionPosition;
 
 /// Calls `open` with the first names of the renamed shuffles. Only the task's checkpoint has them, so that can take two calls.
@@ -100,7 +100,7 @@ fn uploaded(task: &TaskStorage, record: Option<TaskRecord>) -> Result<Option<Man
     }
 }
 
-/// Raises a doubt if a record could get the steps of one program before a shuffle, and those of another after it.
+/// Refuses a program with which a record could get the steps of one program before a shuffle, and those of another after it.
 pub(super) fn check_steps(
     cluster: &ClusterStorage,
     application: &str,
@@ -109,7 +109,7 @@ pub(super) fn check_steps(
     directory: &Path,
 ) -> Result<()> {
     let tasks = || (0..cluster.count).map(|number| cluster.of_task(application, number));
-    for inbox in stored.with_other_steps(parts) {
+    for inbox in stored.with_other_steps(parts).filter(|_| !parts.accepts_change()) {
         let Some(why) = tasks().find_map(|task| why_not_empty(&task, inbox, directory).transpose()).transpose()? else {
             continue;
         };
@@ -123,11 +123,14 @@ pub(super) fn check_steps(
                 return Ok(());
             }
         }
-        parts.doubts.at(&*inbox.shuffle).raise(
-            Doubt::CHANGED_STEPS,
-            1,
-            format!("the steps around the shuffle have changed, but {why}"),
-        )?;
+        return Err(Error::configuration(format!(
+            "the steps before or after shuffle `{}` have changed, but {why}. A record in it could get a step twice, or not at all. Deploy \
+             the former program with {}, stop all its processes gracefully, and then start this one. If such records may get the new \
+             steps, start once with {} {ON_THE_BUILDER}",
+            inbox.shuffle,
+            Term(".draining()", "draining=True"),
+            Term(".accept_changed_program()", "accept_changed_program=True"),
+        )));
     }
     Ok(())
 }

@@ -17,7 +17,6 @@ use crate::stream::Home;
 use crate::stream::collections::{Collection, CollectionSize, Reader};
 use millpond_connector::cluster::{SHARDS, task_of_record_key, task_of_shard};
 use millpond_connector::codec;
-use millpond_connector::doubt::Doubt;
 use millpond_connector::error::{Error, ErrorKind, Result};
 use millpond_connector::guard::{self, Place};
 use millpond_state::{KeyBytes, hash};
@@ -80,7 +79,7 @@ impl<K: Key, V: Value> ClusterState<K, V> {
         Ok(self.get_from(self.task_of(key)?, vec![self.encode(key)?])?.pop().flatten())
     }
 
-    /// Returns the states of several keys. Those of one task are from the same batch, and keys of several tasks are a doubt.
+    /// Returns the states of several keys. Those of one task are from the same batch, but each task commits by itself.
     ///
     /// ```
     /// # fn f(balances: millpond::state::ClusterState<String, i64>) -> millpond::Result<()> {
@@ -102,9 +101,6 @@ impl<K: Key, V: Value> ClusterState<K, V> {
         for key in keys {
             by_task.entry(self.task_of(key)?).or_default().extend([(values.len(), self.encode(key)?)]);
             values.push(None);
-        }
-        if let Some(doubts) = self.running.0.tasks.resources.doubts.as_ref().filter(|_| by_task.len() > 1) {
-            doubts.at(&*self.operator).note(Doubt::MIXED_READ, 1, "one read has keys of several tasks");
         }
         for (task, (places, keys)) in by_task {
             places.into_iter().zip(self.get_from(task, keys)?).for_each(|(place, value)| values[place] = value);

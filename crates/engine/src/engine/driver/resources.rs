@@ -53,9 +53,9 @@ impl Resources {
         Ok(Resources { pool: Some(Arc::new(pool)), contexts: Some(Arc::default()), turns, ..Resources::default() })
     }
 
-    /// Returns whether the context waits through an outage. Without the edition, a task with copies ends instead, so that another machine can try it.
+    /// Returns whether the context waits through an outage.
     pub(crate) fn waits(&self, settings: &Settings) -> bool {
-        (!self.has_copies || settings.edition.number > 1) && settings.recovery_attempts.is_none()
+        settings.recovery_attempts.is_none()
     }
 
     /// Returns what a task needs to join its cluster; `None` for a context that runs alone.

@@ -1,12 +1,10 @@
 //! What a process wants of one of its tasks, and how far the task has come.
 
-use std::sync::atomic::{AtomicU8, Ordering};
 use std::sync::{Arc, Condvar, MutexGuard};
 use std::time::Duration;
 
 use super::heartbeat::{Attempt, Role};
 use crate::engine::base::actor::Runtime;
-use crate::engine::base::plan_rules;
 use crate::fork::ForkMutex;
 use crate::orders::GivenOrder;
 use millpond_connector::cluster::MemberLog;
@@ -82,25 +80,9 @@ pub(crate) struct ControlState {
 pub(crate) struct ProcessLinks {
     pub(crate) log: Arc<dyn MemberLog>,
     pub(crate) version: String,
-    /// The number of the rules of the oldest release in the application.
-    pub(crate) oldest_rules: AtomicU8,
     /// Has room for one message. The task that has sent it may compute a suspect batch.
     pub(crate) turn: (crossbeam_channel::Sender<()>, crossbeam_channel::Receiver<()>),
     pub(crate) runtime: Runtime,
-}
-
-impl ProcessLinks {
-    pub(crate) fn set_oldest_rules(&self, number: u8) {
-        let before = self.oldest_rules.swap(number, Ordering::Relaxed);
-        if number < before {
-            tracing::info!("a member has an older release of Millpond, so batches keep its rules and layouts");
-        } else if number > before {
-            tracing::warn!(
-                "no member has an older release of Millpond any more, so the new layouts are written. A rollback to that release is no \
-                 longer possible"
-            );
-        }
-    }
 }
 
 impl Control {
@@ -113,10 +95,8 @@ impl Control {
         self.state.lock()
     }
 
-    /// Returns the newest rules that every member knows, and whose layouts it can therefore read.
     pub(crate) fn rules(&self) -> Rules {
-        let oldest = self.process.as_ref().map(|process| process.oldest_rules.load(Ordering::Relaxed));
-        oldest.map_or(Rules::NEWEST, plan_rules::shared_with)
+        Rules::NEWEST
     }
 
     /// Ends the id of a run with a hash of the program's version, so that each record says which version has written it.

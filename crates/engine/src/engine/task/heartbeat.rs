@@ -13,6 +13,8 @@ use millpond_connector::time::BatchTime;
 pub(crate) const MEMBER: &str = "member/";
 /// Beginning of the key of an attempt. The number of the task follows.
 pub(crate) const ATTEMPT: &str = "attempt/";
+/// The version of all that the members of a cluster write for each other. A member cannot read what one with a higher number writes.
+pub(crate) const PROTOCOL: u8 = 4;
 
 /// What a process does with a task.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
@@ -47,8 +49,9 @@ pub(crate) struct Heartbeat {
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) port: Option<std::net::SocketAddr>,
     pub(crate) version: String,
-    /// The number of the newest rules that its release knows; 0 for the first.
-    pub(crate) rules: u8,
+    /// Its [`PROTOCOL`].
+    #[serde(rename = "rules")]
+    pub(crate) protocol: u8,
     /// The process counts as dead if no other heartbeat follows within this time.
     pub(crate) timeout_ms: u64,
     pub(crate) task_count: u32,

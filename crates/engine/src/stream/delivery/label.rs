@@ -15,7 +15,7 @@ pub(crate) type Sender = (u64, u32);
 /// What the value of a shuffled record contains.
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) enum Labelled<'a> {
-    /// An older release does not name the sender.
+    /// A record without a label has no sender.
     Record(Option<Sender>, &'a [u8]),
     /// The batch has no more records for this reader. It ends in all shuffles with these ids. The report of a table can follow.
     End(Sender, Vec<u64>, Vec<u64>),

@@ -7,7 +7,6 @@ use std::time::Duration;
 use millpond_connector::cluster::Shuffled;
 use millpond_connector::doubt::{Doubt, Doubts};
 use millpond_connector::error::Result;
-use millpond_connector::rules::Rules;
 use millpond_connector::time::BatchTime;
 
 use super::label::unlabelled;
@@ -37,14 +36,6 @@ pub(super) struct Wiring {
     pub(super) ends: Vec<Ends>,
 }
 
-impl Wiring {
-    /// Returns whether a shuffle holds each batch until all its readers can have it.
-    fn holds(&self, shuffle: usize, doubts: &Doubts) -> bool {
-        self.links.is_simultaneous(shuffle)
-            && doubts.at(&*self.ends[shuffle].inbox.shuffle).prevents(Doubt::UNEVEN_ARRIVAL)
-    }
-}
-
 /// The source and the sink of a shuffle.
 pub(super) struct Ends {
     /// A hash of its name.
@@ -61,11 +52,6 @@ struct Delivery {
     rounds: Option<BTreeMap<u64, Arc<BatchRun>>>,
 }
 
-/// Returns whether all members know labels, and the batch was not planned by an older release.
-pub(super) fn has_labels() -> bool {
-    Rules::of_batch() >= Rules::Second
-}
-
 impl Shuffles {
     pub(super) fn wiring(&self) -> RwLockReadGuard<'_, Wiring> {
         self.wiring.read().unwrap_or_else(PoisonError::into_inner)
@@ -76,9 +62,9 @@ impl Shuffles {
     }
 
     /// Returns for how long a shuffle may hold what it has read.
-    pub(crate) fn hold(&self, interval: Duration, doubts: &Doubts) -> Duration {
+    pub(crate) fn hold(&self, interval: Duration) -> Duration {
         let wiring = self.wiring();
-        let holds = (0..wiring.ends.len()).any(|shuffle| wiring.holds(shuffle, doubts));
+        let holds = (0..wiring.ends.len()).any(|shuffle| wiring.links.is_simultaneous(shuffle));
         if holds { 2 * interval + Duration::from_millis(LAG_MS) } else { Duration::ZERO }
     }
 
@@ -93,7 +79,7 @@ impl Shuffles {
 
     /// Returns the rounds of a stream in a batch, oldest first, or `None` if it is computed in `run` itself.
     pub(super) fn rounds(&self, stream: &Lineage, run: &Arc<BatchRun>) -> Result<Option<Vec<Arc<BatchRun>>>> {
-        if !has_labels() || !self.wiring().links.is_in_rounds(stream) {
+        if !self.wiring().links.is_in_rounds(stream) {
             return Ok(None);
         }
         let delivery = self.delivery(run)?;
@@ -117,20 +103,22 @@ impl Shuffles {
     }
 
     fn receive(&self, run: &Arc<BatchRun>) -> Result<Vec<BTreeMap<u64, Arc<Vec<Shuffled>>>>> {
-        let wiring @ Wiring { links, ends } = &*self.wiring();
-        let (batch_ms, interval_ms, doubts) = (run.env.batch.as_ms(), run.env.interval_ms, Doubts::here());
+        let Wiring { links, ends } = &*self.wiring();
+        let (batch_ms, interval_ms, legacy) = (run.env.batch.as_ms(), run.env.interval_ms, run.env.legacy());
         let (mut arrivals, mut limit_bytes) = (Vec::new(), CATCH_UP_BYTES);
         for Ends { source, inbox, .. } in ends {
             let records = source.rdd(run)?.collect()?;
             limit_bytes += records.iter().map(|record| (record.key.len() + record.value.len()) as u64).sum::<u64>();
             arrivals.push(inbox.receive(records)?);
         }
-        let holds = Vec::from_iter((0..ends.len()).map(|shuffle| wiring.holds(shuffle, &doubts)));
         let mut groups = BTreeMap::<_, Vec<_>>::new();
         for (shuffle, arrival) in arrivals.iter_mut().enumerate() {
             let group = links.group(shuffle);
-            let awaited = if group.is_some() && has_labels() { links.writers(shuffle, self.tasks) } else { 0 };
-            let aligns_to_ms = holds[shuffle].then_some(interval_ms);
+            let awaits = group.is_some() && !legacy.shuffles.awaits_no_writer;
+            let awaited = if awaits { links.writers(shuffle, self.tasks) } else { 0 };
+            // A window by arrival needs each batch in the same slide in all tasks, so it is held until all can have it.
+            let holds = links.is_simultaneous(shuffle) && !legacy.shuffles.unaligned.has(&ends[shuffle].inbox.shuffle);
+            let aligns_to_ms = holds.then_some(interval_ms);
             // Like the writers, aligned readers leave out the part of an interval by which their batch times can differ.
             let now_ms = batch_ms - aligns_to_ms.map_or(0, |interval_ms| batch_ms % interval_ms);
             // A round keeps its time, whenever it is delivered.
@@ -157,12 +145,9 @@ impl Shuffles {
             let by_time = arrival.deliver(&complete[&links.group(shuffle)], batch_ms)?;
             if links.is_simultaneous(shuffle) && by_time.values().any(|records| !records.is_empty()) {
                 let Ends { id, inbox, .. } = &ends[shuffle];
-                let doubts = doubts.at(&*inbox.shuffle);
-                let detail = "other tasks may put their records of the same batch into another window";
-                doubts.note(Doubt::UNEVEN_ARRIVAL, u64::from(!holds[shuffle]), detail);
                 let detail =
                     "records arrive late in this task, and other tasks may have put theirs into an earlier window";
-                doubts.note(Doubt::LAGGING_SHUFFLE, lagging.contains(id).into(), detail);
+                Doubts::here().at(&*inbox.shuffle).note(Doubt::LAGGING_SHUFFLE, lagging.contains(id).into(), detail);
             }
             Ok(by_time.into_iter().map(|(time_ms, records)| (time_ms, Arc::new(records))).collect())
         });

@@ -8,7 +8,7 @@ use millpond_connector::error::Result;
 use millpond_connector::sink::Records;
 
 use super::label;
-use super::receive::{Shuffles, Wiring, has_labels};
+use super::receive::{Shuffles, Wiring};
 use crate::stream::{BatchOutputs, BatchRun, Output, OutputTarget};
 
 /// The shuffles in which a batch must end, by time and reader.
@@ -75,9 +75,6 @@ impl Output for Outbox {
     }
 
     fn run(&self, run: &Arc<BatchRun>, outputs: &BatchOutputs) -> Result<()> {
-        if !has_labels() {
-            return self.output.run(run, outputs);
-        }
         let sent = run.once(self.shuffles.sent, || Ok(Sent::default()))?;
         let before = self.shuffles.wiring().links.passes_on(self.shuffle).cloned();
         match before.map_or(Ok(None), |before| self.shuffles.rounds(&before, run))? {

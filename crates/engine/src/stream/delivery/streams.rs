@@ -101,7 +101,7 @@ impl<'g> Graph<'g> {
 impl<'g, T: Send + 'static> DStream<'g, T> {
     /// Describes the stream for a shuffle to the first `readers` tasks.
     pub(crate) fn outgoing(&self, readers: u32) -> Outgoing {
-        self.doubt_repetitions();
+        self.refuse_repetitions();
         Outgoing { lineage: self.lineage.clone(), slide_ms: self.slide_ms, readers }
     }
 

@@ -6,7 +6,6 @@ use std::pin::Pin;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
 use std::task::{Context, Poll, Waker};
 
-use millpond_connector::doubt::{Doubt, Doubts};
 use millpond_connector::error::Error;
 use millpond_connector::guard::{self, Place};
 use millpond_connector::time::BatchTime;
@@ -141,6 +140,8 @@ impl<T: Clone> futures_core::Stream for Subscription<T> {
 impl<T: Clone + Send + Sync + 'static> DStream<'_, T> {
     /// Passes the records of each batch to the subscribers of a feed, once all sinks have committed the batch.
     ///
+    /// In a cluster, a feed has only the results of its own process, so `open` fails unless [`per_task`](Self::per_task) precedes it.
+    ///
     /// ```
     /// # use millpond::prelude::*;
     /// # fn f(totals: DStream<'_, u64>, feed: &millpond::Feed<u64>) {
@@ -150,11 +151,11 @@ impl<T: Clone + Send + Sync + 'static> DStream<'_, T> {
     pub fn publish(self, feed: &Feed<T>) {
         self.needs_complete_results();
         if self.graph.storage().is_some() && !self.lineage.is_per_task {
-            Doubts::here().at(self.label.clone()).note(
-                Doubt::PARTIAL_FEED,
-                1,
-                "subscribers miss the results that other processes compute",
-            );
+            self.graph.fail(format!(
+                "in a cluster, subscribers to `{}` would miss the results that other processes compute. Write the results to a topic; \
+                 or add .per_task() before `publish` if those of this process are enough",
+                self.label
+            ));
         }
         lock(&feed.0).has_ended = false;
         let publisher = Arc::new(Publisher { feed: feed.clone(), uncommitted: Mutex::default() });

@@ -199,21 +199,19 @@ fn h26_a_number_that_was_passed_over_fails_alone_and_also_after_a_crash() {
 }
 
 #[test]
-fn a_forgotten_number_passes_for_a_repetition_only_if_its_producer_has_kept_the_order() {
+fn a_number_below_the_remembered_gaps_fails_and_numbers_without_gaps_are_never_forgotten() {
     let world = World::new();
     let (pusher, mut source) = channel::<u64>();
     source.start(world.start()).unwrap();
-    for producer in ["ordered", "racing"] {
-        (0..600).for_each(|number| pusher.push_once_blocking(producer, 2 * number, 0).unwrap());
+    for (producer, step) in [("dense", 1), ("sparse", 2)] {
+        (0..600).for_each(|number| pusher.push_once_blocking(producer, step * number, 0).unwrap());
     }
-    pusher.push_once_blocking("racing", 1, 0).unwrap_err();
-    pusher.push_once_blocking("racing", 2000, 0).unwrap();
     drop(source);
     let (pusher, mut source) = channel::<u64>();
     source.start(world.start()).unwrap();
-    pusher.push_once_blocking("ordered", 0, 0).unwrap();
-    assert!(pusher.push_once_blocking("racing", 1, 0).unwrap_err().to_string().contains("too old to tell"));
-    assert_eq!(world.batch(&mut source, 1000).len(), 1201);
+    pusher.push_once_blocking("dense", 0, 0).unwrap();
+    assert!(pusher.push_once_blocking("sparse", 1, 0).unwrap_err().to_string().contains("too old to tell"));
+    assert_eq!(world.batch(&mut source, 1000).len(), 1200);
 }
 
 #[test]

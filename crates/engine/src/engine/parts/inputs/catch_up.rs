@@ -26,7 +26,7 @@ impl CatchUp {
         CatchUp {
             shuffles: (0..parts.sources.len()).filter(is_shuffle).collect(),
             relayed: parts.relayed.clone(),
-            hold: parts.shuffles.as_ref().map_or(Duration::ZERO, |shuffles| shuffles.hold(interval, &parts.doubts)),
+            hold: parts.shuffles.as_ref().map_or(Duration::ZERO, |shuffles| shuffles.hold(interval)),
             ..CatchUp::default()
         }
     }
