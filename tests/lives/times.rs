@@ -3,7 +3,7 @@
 use millpond::collections::Map;
 use millpond::event::{EventStream, Watermarks};
 use millpond::prelude::*;
-use millpond::{Builder, MaterializedTable};
+use millpond::{Builder, VersionedTable};
 use millpond_testkit::{TestPond, compare_schedules, json};
 
 use crate::{small, source};
@@ -17,7 +17,7 @@ fn sales<'g>(graph: &Graph<'g>, name: &str) -> EventStream<'g, (u64, u64)> {
     events.map_values(|(_, value)| value)
 }
 
-fn prices<'g>(graph: &Graph<'g>) -> MaterializedTable<'g, u64, (u64, u64)> {
+fn prices<'g>(graph: &Graph<'g>) -> VersionedTable<'g, u64, (u64, u64)> {
     source::<Timed>(graph, "prices").into_table("rows").versioned(seconds(2)).valid_from(|(ms, _)| *ms)
 }
 

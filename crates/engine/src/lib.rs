@@ -46,5 +46,5 @@ pub use pending::Pending;
 pub use rdd::Rdd;
 pub use stream::{
     DStream, Difference, Epoch, Feed, Graph, Grouped, Lagged, MaterializedTable, PartInfo, State, Subscription,
-    Summand, Values,
+    Summand, Values, VersionedTable,
 };

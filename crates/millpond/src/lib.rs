@@ -21,7 +21,7 @@ pub use millpond_engine::{
     Accumulator, BatchContext, Broadcast, Builder, ClusterContext, ClusterStatus, ContextState, DStream, Difference,
     Epoch, Feed, Graph, Grouped, InCluster, Lagged, MaterializedTable, MemberStatus, MissedSlides, Pending, Progress,
     Rdd, Running, RunningCluster, Speculation, State, StateBackend, StreamingContext, Subscription, Summand, TaskMove,
-    TaskStatus, Values, calls, listen, orders, rate, rdd, stream,
+    TaskStatus, Values, VersionedTable, calls, listen, orders, rate, rdd, stream,
 };
 #[cfg(feature = "kafka")]
 pub use millpond_kafka as kafka;

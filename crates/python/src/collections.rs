@@ -6,7 +6,6 @@ use std::thread::{self, ThreadId};
 use millpond::collections::{Collection, List, Map, SortedMap};
 use millpond::datum::Token;
 use millpond::{Datum, Error, Result};
-use millpond_connector::doubt::{Doubt, Doubts};
 use millpond_connector::guard::{self, Place};
 use pyo3::exceptions::PyRuntimeError;
 use pyo3::prelude::*;
@@ -175,7 +174,7 @@ pub(crate) fn apply<'g>(operator: &str, input: Stream<'g>, node: &Arguments<'_>)
     let (Stream::Keyed(Keyed::Any(pairs)), name) = (input, node.text("name")?) else { return Err(unknown(operator)) };
     Ok(match operator {
         "count_distinct_by_key" => Stream::Keyed(Keyed::Any(
-            with_access(pairs.filter(is_counted(&name)).count_distinct_by_key(&name), node)?.map_values(count),
+            with_access(pairs.filter(is_counted).count_distinct_by_key(&name), node)?.map_values(count),
         )),
         "count_window" => {
             let windows = with_access(pairs.count_window(&name, node.get("size")?, node.get("slide")?), node)?;
@@ -223,15 +222,7 @@ fn in_order<'g, C: Collection + Entries>(pairs: KeyedEvents<'g>, node: &Argument
 }
 
 /// Returns whether a distinct count takes a pair, whose value is a result of `millpond._distinct.distinct`.
-pub(crate) fn is_counted(name: &str) -> impl Fn(&Pair) -> bool + use<> {
-    let name = name.to_owned();
-    move |(_, value)| {
-        if !matches!(value.reader().token(), Ok(Token::Bytes([1]))) {
-            return true;
-        }
-        let doubts = Doubts::here().at(&*name);
-        let counts = !doubts.prevents(Doubt::DISTINCT_NONE);
-        doubts.note(Doubt::DISTINCT_NONE, counts.into(), "None counts as one of the different values");
-        counts
-    }
+pub(crate) fn is_counted((_, value): &Pair) -> bool {
+    // As in SQL, None is no value.
+    !matches!(value.reader().token(), Ok(Token::Bytes([1])))
 }

@@ -4,7 +4,6 @@ use std::collections::HashMap;
 use std::sync::{Mutex, PoisonError};
 
 use millpond::Datum;
-use millpond_connector::rules::Rules;
 
 use crate::graph;
 
@@ -37,7 +36,7 @@ impl Coming {
     pub(crate) fn call(&self, key: &Datum, value: Datum, state: Datum, call: Call<'_>) -> Vec<Datum> {
         let keys = || self.0.lock().unwrap_or_else(PoisonError::into_inner);
         let (key, OfKey { left, mut held }) = keys().remove_entry(key.as_bytes()).unwrap_or_default();
-        let mut answer = call(&value, &state, left > 1 && Rules::of_batch() >= Rules::Third);
+        let mut answer = call(&value, &state, left > 1);
         match (answer.last().and_then(Datum::as_i64), held.take()) {
             (Some(HELD), before) => held.insert(before.unwrap_or((state, Vec::new()))).1.push(value),
             (Some(LOST), Some((stored, values))) => {

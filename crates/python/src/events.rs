@@ -10,6 +10,7 @@ use crate::graph::{self, Records, Stream, Streams, compose, count};
 use crate::keys;
 use crate::migrations::{Waiting, migrated};
 use crate::reducer::Reducer;
+use crate::tables::JoinedRows;
 use crate::{collections, keyed, outside};
 
 const WINDOW: Token<'_> = Token::Record("millpond.events:Window\0start_ms\0end_ms");
@@ -110,6 +111,7 @@ pub(crate) fn apply<'g>(
             let Stream::Table(table) = streams.take(node, "other")? else { return Err(unknown(operator)) };
             let (pairs, show) = (by_key(input)?.map_values(Waiting), move |(key, Waiting(value))| pair((key, value)));
             pairs.joins_keys(&node.text("place")?, table.key_forms());
+            let table = JoinedRows(&table, !node.flag("latest")?);
             Stream::KeyedEvents(match node.flag("keeps_left")? {
                 false => late
                     .split(with_records(pairs.join_table(&table), node)?, show)
@@ -152,7 +154,7 @@ fn of_windows<'g>(
     mut late: Lates<'_, 'g>,
 ) -> Result<Events<'g>> {
     if operator == "count_distinct" {
-        pairs = pairs.filter(collections::is_counted(&node.text("name")?));
+        pairs = pairs.filter(collections::is_counted);
     }
     // Except in sessions, the key becomes a part of a longer one.
     if operator == "count_distinct" && node.optional::<u64>("gap")?.is_none() {

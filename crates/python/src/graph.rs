@@ -100,6 +100,15 @@ pub(crate) fn describe(graph: &Graph<'_>, nodes: &[Py<PyDict>], is_test: bool) -
                 operator @ ("to_table" | "join_tables" | "table_updates" | "mirrored" | "join_table") => {
                     Some(tables::apply(operator, &node, &mut streams)?)
                 }
+                "as_events" => Some(match streams.take(&node, "input")? {
+                    Stream::Keyed(keyed) => {
+                        with_pairs!(keyed, pairs => Stream::Keyed(KeyType::wrap(pairs.as_events())))
+                    }
+                    Stream::Events(events) => Stream::Events(events.as_events()),
+                    Stream::KeyedEvents(pairs) => Stream::KeyedEvents(pairs.as_events()),
+                    Stream::Records(records) => Stream::Records(records.as_events()),
+                    facts @ (Stream::Pieces(_) | Stream::Table(_)) => facts,
+                }),
                 #[cfg(feature = "sql")]
                 "sql" => Some(crate::sql::apply(graph, &node, &mut streams)?),
                 "discard" => {

@@ -5,7 +5,6 @@ use std::time::{Duration, Instant};
 use millpond::rdd::Value;
 use millpond::stream::{Updated, Updates};
 use millpond::{DStream, Datum, Error, Result, State, Values};
-use millpond_connector::rules::Rules;
 use pyo3::prelude::*;
 
 use crate::arguments::{Arguments, unknown};
@@ -14,8 +13,8 @@ use crate::function::{Function, explained, failed, or_fail, result_of};
 use crate::gil::attach;
 use crate::graph::{self, Stream, Streams};
 use crate::keys::{self, KeyType, Pairs};
+use crate::migrations;
 use crate::reducer::Reducer;
-use crate::{doubts, migrations};
 
 /// A fold gets the values of a key in pieces, because taking one is a sign of life. They double while they take less than this time.
 const PIECE_TIME: Duration = Duration::from_millis(100);
@@ -50,11 +49,13 @@ pub(crate) fn apply<'g, K: KeyType>(
             if let Some(place) = node.optional::<String>("place")? {
                 pairs.graph().joins_keys(&place, [&pairs, &other].map(|side| side.key_forms(|(key, _)| key)));
             }
-            let groups = pairs.cogroup(other);
             let keeps = [node.flag("keeps_left")?, node.flag("keeps_right")?];
-            match operator {
-                "join" => groups.flat_map_values(move |(left, right)| joined(left, right, keeps)),
-                _ => groups.map_values(|(left, right)| Datum::pair(&graph::list(&left), &graph::list(&right))),
+            match (operator, keeps) {
+                ("join", [false, false]) => pairs.join(other).map_values(|(left, right)| Datum::pair(&left, &right)),
+                ("join", _) => pairs.cogroup(other).flat_map_values(move |(left, right)| joined(left, right, keeps)),
+                _ => pairs
+                    .cogroup(other)
+                    .map_values(|(left, right)| Datum::pair(&graph::list(&left), &graph::list(&right))),
             }
         }
         "reduce_by_key_and_window" => reduce_window(pairs, node)?,
@@ -179,13 +180,10 @@ fn seeded<'g, K: KeyType, S: Value, T: Send + 'static>(
 ) -> Result<DStream<'g, T>> {
     let Some(pairs) = node.optional::<Vec<Bound<'_, PyAny>>>("initial_state")? else { return Ok(stream) };
     let (mut states, mut encoder) = (Vec::new(), Encoder::default());
-    doubts::of_node(node)?.run(|| {
-        for pair in pairs {
-            let (key, value) = keys::split::<K>(&result_of(&mut encoder, &pair)?)?;
-            states.push((key, state(value)?));
-        }
-        Ok(())
-    })?;
+    for pair in pairs {
+        let (key, value) = keys::split::<K>(&result_of(&mut encoder, &pair)?)?;
+        states.push((key, state(value)?));
+    }
     Ok(stream.initial_state(states))
 }
 
@@ -209,7 +207,7 @@ fn update_all<K: KeyType>(
     folds: bool,
     updates: Updates<'_, K, Datum, Datum>,
 ) -> Result<Updated<K, Datum>> {
-    let piece = if folds && Rules::of_batch() > Rules::First { FIRST_PIECE } else { usize::MAX };
+    let piece = if folds { FIRST_PIECE } else { usize::MAX };
     attach(|py| {
         let (function, mut encoder) = (function.bind(py), Encoder::default());
         updates.apply(|key, values, state| {

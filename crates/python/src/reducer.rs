@@ -4,7 +4,6 @@ use std::cmp::Ordering;
 
 use millpond::datum::Token;
 use millpond::{Datum, Error, ErrorKind, Result};
-use millpond_connector::rules::Rules;
 use pyo3::prelude::*;
 
 use crate::arguments::Arguments;
@@ -81,8 +80,7 @@ impl Reducer {
         let integers = || Some(other.as_i64()?.cmp(&one.as_i64()?));
         let floats = || {
             let (one, other) = (one.as_f64()?, other.as_f64()?);
-            let replaces_nan = one.is_nan() && Rules::of_batch() > Rules::First;
-            Some(if replaces_nan { wanted } else { other.partial_cmp(&one).unwrap_or(Ordering::Equal) })
+            Some(if one.is_nan() { wanted } else { other.partial_cmp(&one).unwrap_or(Ordering::Equal) })
         };
         let texts = || Some(other.as_str()?.cmp(one.as_str()?));
         match integers().or_else(floats).or_else(texts) {

@@ -7,8 +7,8 @@ use millpond::datum::Token;
 use millpond::schemas::value::Value;
 use millpond::schemas::{LACKS_EARLIER_ROW, is_unavailable};
 use millpond::source::{KeyedChange, RowEdit, Stamp};
+use millpond::stream::RowsForEvents;
 use millpond::{BoxError, Datum, MaterializedTable, Result};
-use millpond_connector::rules::Rules;
 
 use crate::arguments::{Arguments, unknown};
 use crate::graph::{Stream, Streams, compose, parts};
@@ -16,6 +16,15 @@ use crate::keys::{KeyType, Keyed};
 use crate::{changes, migrations};
 
 pub(crate) type Table<'g> = MaterializedTable<'g, Datum, Datum>;
+
+/// A table, and whether a stream with event time joins its versions.
+pub(crate) struct JoinedRows<'t, 'g>(pub(crate) &'t Table<'g>, pub(crate) bool);
+
+impl<'g> RowsForEvents<'g, Datum, Datum> for JoinedRows<'_, 'g> {
+    fn rows(&self) -> (&Table<'g>, bool) {
+        (self.0, self.1)
+    }
+}
 
 pub(crate) fn apply<'g>(operator: &str, node: &Arguments<'_>, streams: &mut Streams<'g>) -> Result<Stream<'g>> {
     let pairs = match (operator, streams.take(node, "input")?) {
@@ -28,13 +37,15 @@ pub(crate) fn apply<'g>(operator: &str, node: &Arguments<'_>, streams: &mut Stre
                     pairs.map(stamped).to_table(&name).ranked()
                 }
                 Stream::Keyed(Keyed::Any(pairs)) if may_be_partial => {
-                    let check = node.function("check")?;
+                    let (check, inherited) = (node.function("check")?, pairs.graph().inherited());
                     pairs
                         .map(move |(key, row)| {
                             if embeds_placeholder(&row) {
                                 or_fail(check.of_values(["row"], [&row]));
                             }
-                            Change { key, row, may_be_partial, stamp: Stamp::default() }
+                            let is_tuple = matches!(row.reader().token(), Ok(Token::Tuple(_)));
+                            let is_whole = is_tuple && inherited.of_batch().operators.tuple_rows_are_whole;
+                            Change { key, row, may_be_partial: !is_whole, stamp: Stamp::default() }
                         })
                         .to_table(&name)
                 }
@@ -53,12 +64,12 @@ pub(crate) fn apply<'g>(operator: &str, node: &Arguments<'_>, streams: &mut Stre
             let table = node
                 .set(table, "join", |table, [kind, left, right]: [String; 3]| table.joined(&kind, [&left, &right]))?;
             let table = node.set(table, "derived", |table, [kind, from]: [String; 2]| table.derived(&kind, &from))?;
-            let mut table = node.set_duration(table, "delay", Table::versioned)?;
-            if let Ok(time) = node.function("valid_from") {
-                table = table.valid_from(move |row| {
-                    or_fail(time.of_values(["row"], [row])).as_i64().unwrap_or(0).unsigned_abs()
-                });
-            }
+            let table = node.set_duration(table, "delay", |table, delay| {
+                let table = table.versioned(delay);
+                let Ok(time) = node.function("valid_from") else { return table.into() };
+                let time_ms = move |row: &Datum| or_fail(time.of_values(["row"], [row])).as_i64().unwrap_or(0);
+                table.valid_from(move |row| time_ms(row).unsigned_abs()).into()
+            })?;
             let table = node.set_flag(table, "hidden", Table::hidden)?;
             let table = node.set_flag(table, "served", Table::served)?;
             return Ok(Stream::Table(Rc::new(migrations::add_to_table(table, node)?)));
@@ -205,9 +216,7 @@ fn columns(row: &Datum) -> Vec<(Datum, usize)> {
     match row.reader().token() {
         Ok(Token::Record(names)) => names.split('\0').skip(1).map(Datum::from).zip(0..).collect(),
         Ok(Token::Map(_)) => parts(row).into_iter().zip(1..).step_by(2).collect(),
-        Ok(Token::Tuple(count)) if Rules::of_batch() >= Rules::Third => {
-            (0..count).map(|at| (Datum::from(at as i64), at)).collect()
-        }
+        Ok(Token::Tuple(count)) => (0..count).map(|at| (Datum::from(at as i64), at)).collect(),
         _ => Vec::new(),
     }
 }

@@ -264,10 +264,9 @@ def test_the_edition_refuses_late_records_that_no_output_reads():
         Pond(lambda app: collect(timed(app, "sales").tumbling(60).count("counts").split_late()[0]), edition=2)
 
 
-def test_table_without_time():
-    doubted_at_the_start(
-        "table_without_time", "prices.table", lambda app: collect(timed(app, "sales").left_join_table(prices(app)))
-    )
+def test_a_stream_with_event_time_cannot_join_a_plain_table():
+    with pytest.raises(TypeError, match=r"versioned\(delay\).*latest\(\)"):
+        Pond(lambda app: collect(timed(app, "sales").left_join_table(prices(app))))
 
 
 @pytest.mark.parametrize(

@@ -10,7 +10,7 @@ use std::sync::{Arc, Mutex, PoisonError, Weak};
 
 use crate::exec::{Executor, Pool};
 use crate::rdd::{PERSIST_MEMORY_BYTES, Rdd, RddEnv, Storage};
-use millpond_connector::doubt::{Doubt, Doubts, Edition};
+use millpond_connector::doubt::Doubts;
 use millpond_connector::error::{Error, Result};
 use millpond_connector::rules::Rules;
 use millpond_connector::time::BatchTime;
@@ -68,31 +68,9 @@ pub struct BatchBuilder {
     task_attempts: Option<u32>,
     persist_memory_bytes: Option<u64>,
     spill_directory: Option<PathBuf>,
-    edition: Option<Edition>,
 }
 
 impl BatchBuilder {
-    /// Sets the edition, as [`Builder::edition`](crate::Builder::edition) does. The data sets of a pipeline have its edition.
-    ///
-    /// ```
-    /// assert!(millpond::BatchContext::builder().edition(7).open().is_err());
-    /// ```
-    pub fn edition(mut self, edition: u32) -> Self {
-        self.edition.get_or_insert_default().number = edition;
-        self
-    }
-
-    /// Accepts one doubt at one place, as [`Builder::allow`](crate::Builder::allow) does.
-    ///
-    /// ```
-    /// # use millpond::prelude::*;
-    /// let builder = BatchContext::builder().edition(2).allow(Doubt::UNESCAPED_TEXT, "save_as_text_file");
-    /// ```
-    pub fn allow(mut self, doubt: Doubt, place: &str) -> Self {
-        self.edition.get_or_insert_default().allowed.push((doubt, place.to_owned()));
-        self
-    }
-
     /// Number of compute threads. Default: one per core.
     ///
     /// ```
@@ -171,7 +149,6 @@ impl BatchBuilder {
     /// [`Configuration`](millpond_connector::ErrorKind::Configuration) if a setting is out of range.
     pub fn open(self) -> Result<BatchContext> {
         let zero = |name, value| Err(Error::configuration(format!("{name} is {value}, it must be at least 1")));
-        self.edition.iter().try_for_each(Edition::validate)?;
         match self {
             BatchBuilder { threads: Some(0), .. } => zero("threads", 0),
             BatchBuilder { task_attempts: Some(0), .. } => zero("task_attempts", 0),
@@ -234,7 +211,7 @@ impl BatchContext {
     fn of(settings: BatchBuilder, read: Option<Identities>) -> Self {
         let threads = settings.threads.unwrap_or_else(|| std::thread::available_parallelism().map_or(1, usize::from));
         let executor = Executor::new(Arc::new(Pool::idle(threads, "batch")), settings.task_attempts.unwrap_or(4));
-        executor.reports.begin(Rules::NEWEST, settings.edition.map_or_else(Doubts::here, Doubts::new));
+        executor.reports.begin(Rules::NEWEST, Doubts::here());
         let storage = Storage::new(
             settings.spill_directory.unwrap_or_else(std::env::temp_dir),
             settings.persist_memory_bytes.unwrap_or(PERSIST_MEMORY_BYTES),

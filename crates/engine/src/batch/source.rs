@@ -23,7 +23,7 @@ impl BatchContext {
     /// # Errors
     /// Fails if the requested data does not exist or is no longer available.
     pub fn source<S: BatchSource>(&self, source: S) -> Result<Rdd<'static, S::Item>> {
-        let BatchInput { name, content, partitions } = self.under_edition(|| source.open())?;
+        let BatchInput { name, content, partitions } = source.open()?;
         self.note(format!("data set {name}"), || content.get())?;
         Ok(Rdd::new(self.env.clone(), SourceRdd { label: name.into(), partitions, refused: None, screen: None }))
     }

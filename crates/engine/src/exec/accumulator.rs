@@ -7,13 +7,9 @@
 use std::cell::RefCell;
 use std::fmt;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicI64, AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicI64, Ordering};
 
-use millpond_connector::doubt::{Doubt, Doubts};
-use millpond_connector::error::Result;
-
-const STRAY: &str =
-    "something was added outside of the functions of a pipeline: it belongs to no batch and is not counted";
+use millpond_connector::error::{Error, Result};
 
 /// A named counter for the functions of a pipeline, which counts exactly once per committed batch: task retries,
 /// replays and killed processes do not count twice. Created by [`Graph::accumulator`](crate::Graph::accumulator).
@@ -32,9 +28,8 @@ struct Shared {
     pending: AtomicI64,
     /// Value after the newest committed batch.
     value: AtomicI64,
-    doubts: Doubts,
-    /// Number of additions on other threads that the edition refuses. `add` cannot fail, so the next batch does.
-    refused: AtomicU64,
+    /// Something was added outside of a batch. `add` cannot fail, so the next batch does.
+    has_strays: AtomicBool,
 }
 
 /// Additions of one attempt.
@@ -56,9 +51,8 @@ thread_local! {
 
 impl Accumulator {
     pub(crate) fn new(name: Arc<str>) -> Self {
-        let doubts = Doubts::here().at(name.clone());
-        let (pending, value, refused) = Default::default();
-        Accumulator { shared: Arc::new(Shared { name, doubts, pending, value, refused }) }
+        let (pending, value, has_strays) = Default::default();
+        Accumulator { shared: Arc::new(Shared { name, pending, value, has_strays }) }
     }
 
     /// Returns the name.
@@ -73,8 +67,8 @@ impl Accumulator {
         &self.shared.name
     }
 
-    /// Adds `n`, wrapping on overflow. Call this from functions of operators and outputs. On other threads it is the doubt
-    /// `stray_addition`, because the addition does not belong to a batch.
+    /// Adds `n`, wrapping on overflow. Call this from functions of operators and outputs. An addition from anywhere else belongs to
+    /// no batch, and stops the pipeline.
     ///
     /// ```
     /// # use millpond::prelude::*;
@@ -93,17 +87,19 @@ impl Accumulator {
                 }
             }
             Taker::Muted => {}
-            Taker::None => {
-                let raised = self.shared.doubts.raise(Doubt::STRAY_ADDITION, 1, STRAY);
-                self.shared.refused.fetch_add(raised.is_err().into(), Ordering::Relaxed);
-            }
+            Taker::None => self.shared.has_strays.store(true, Ordering::Relaxed),
         });
     }
 
-    /// Raises the refused additions for the batch of this thread.
+    /// Stops the pipeline if something was added outside of a batch.
     pub(crate) fn doubt_strays(&self) -> Result<()> {
-        let count = self.shared.refused.swap(0, Ordering::Relaxed);
-        Doubts::here().at(self.name().clone()).raise(Doubt::STRAY_ADDITION, count, STRAY)
+        if !self.shared.has_strays.swap(false, Ordering::Relaxed) {
+            return Ok(());
+        }
+        Err(Error::configuration(format!(
+            "the accumulator `{}` has got an addition that belongs to no batch. Add only in a function of the pipeline, on its own thread",
+            self.name()
+        )))
     }
 
     /// Returns the value after the newest batch that every sink has committed.

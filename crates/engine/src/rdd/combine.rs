@@ -52,6 +52,7 @@ impl<K, C> CombineTable<K, C> {
     /// Combines records in order: `create` for the first value of a key, `add` for each further one.
     pub(crate) fn fold_all<V>(
         &mut self,
+        task: &Task,
         records: impl Iterator<Item = (K, V)>,
         create: &impl Fn(V) -> C,
         add: &impl Fn(C, V) -> C,
@@ -60,7 +61,7 @@ impl<K, C> CombineTable<K, C> {
         K: super::Key,
     {
         let tables = std::slice::from_mut(self);
-        let (mut block, codec) = (Block::new(), super::keyed::key_codec::<K>());
+        let (mut block, codec) = (Block::new(), super::keyed::key_codec::<K>(&task.legacy));
         for record in records {
             block.add(&codec, record, |_| 0)?;
             block.fold_if_full(tables, create, add);

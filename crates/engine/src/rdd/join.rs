@@ -8,6 +8,7 @@ use std::sync::Arc;
 use super::combine::CombineTable;
 use super::{Compute, Feed, Key, KeyedExchange, Out, Rdd, in_chunks, shuffle};
 use crate::exec::{Stage, Task};
+use millpond_connector::doubt::{Doubt, Doubts};
 use millpond_connector::error::Result;
 
 /// Groups the values of both sides by key, in record order.
@@ -15,6 +16,8 @@ struct CoGroup<K, V, W> {
     left: KeyedExchange<K, V>,
     right: KeyedExchange<K, W>,
     label: Arc<str>,
+    /// Where to count the values without a partner, if they are dropped next.
+    drops_at: Option<Arc<str>>,
 }
 
 /// A key's values on the left and on the right.
@@ -34,16 +37,28 @@ impl<K: Key, V: Send + 'static, W: Send + 'static> Compute<(K, Both<V, W>)> for 
         task.enter(&self.label);
         let mut table: CombineTable<K, Both<V, W>> = CombineTable::new();
         let left = left.into_iter().flatten().map(|record| (record.key, record.value));
-        table.fold_all(left, &|value| (vec![value], Vec::new()), &|mut both: Both<V, W>, value| {
+        table.fold_all(task, left, &|value| (vec![value], Vec::new()), &|mut both: Both<V, W>, value| {
             both.0.push(value);
             both
         })?;
         let right = right.into_iter().flatten().map(|record| (record.key, record.value));
-        table.fold_all(right, &|value| (Vec::new(), vec![value]), &|mut both: Both<V, W>, value| {
+        table.fold_all(task, right, &|value| (Vec::new(), vec![value]), &|mut both: Both<V, W>, value| {
             both.1.push(value);
             both
         })?;
-        in_chunks(table.into_records(), out)
+        let mut unmatched = 0;
+        let count = |(_, (left, right)): &(K, Both<V, W>)| {
+            if left.is_empty() || right.is_empty() {
+                unmatched += (left.len() + right.len()) as u64;
+            }
+        };
+        in_chunks(table.into_records().inspect(count), out)?;
+        if let Some(place) = &self.drops_at {
+            task.unmatched(place, unmatched);
+            let detail = "join drops records without a partner in the same batch";
+            Doubts::here().at(place.clone()).note(Doubt::UNMATCHED_RECORDS, unmatched, detail);
+        }
+        Ok(())
     }
 
     fn retryable(&self) -> bool {
@@ -61,10 +76,19 @@ impl<'b, K: Key, V: Send + 'static> Rdd<'b, (K, V)> {
         label: &Arc<str>,
         other: Rdd<'b, (K, W)>,
     ) -> Rdd<'b, (K, (Vec<V>, Vec<W>))> {
+        self.cogroup_counting(label, other, None)
+    }
+
+    fn cogroup_counting<W: Send + 'static>(
+        self,
+        label: &Arc<str>,
+        other: Rdd<'b, (K, W)>,
+        drops_at: Option<Arc<str>>,
+    ) -> Rdd<'b, (K, (Vec<V>, Vec<W>))> {
         let env = self.env_with(&other);
         let left = shuffle(self.within(env.clone()), label, None);
         let right = shuffle(other.within(env.clone()), label, None);
-        Rdd::new(env, CoGroup { left, right, label: label.clone() })
+        Rdd::new(env, CoGroup { left, right, label: label.clone(), drops_at })
     }
 
     /// Groups the values of both sides by key, in record order. A key appears if either side has it.
@@ -123,8 +147,17 @@ impl<'b, K: Key + Clone, V: Clone + Send + 'static> Rdd<'b, (K, V)> {
     /// # Ok::<(), millpond::Error>(())
     /// ```
     pub fn join<W: Clone + Send + 'static>(self, other: impl Borrow<Rdd<'b, (K, W)>>) -> Rdd<'b, (K, (V, W))> {
+        self.join_counting(other.borrow().clone(), None)
+    }
+
+    /// Like [`join`](Rdd::join). Counts the values without a partner at the place `drops_at`.
+    pub(crate) fn join_counting<W: Clone + Send + 'static>(
+        self,
+        other: Rdd<'b, (K, W)>,
+        drops_at: Option<Arc<str>>,
+    ) -> Rdd<'b, (K, (V, W))> {
         let label = self.label("join");
-        self.cogroup_labelled(&label, other.borrow().clone())
+        self.cogroup_counting(&label, other, drops_at)
             .flat_map_labelled(&label, |(key, (left, right))| pairs(key, left, right, |v, w| (v, w)))
     }
 

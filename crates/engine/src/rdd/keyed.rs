@@ -1,7 +1,7 @@
 //! Keyed records. Each key is encoded and hashed once, and its hash determines the partition.
 
+use millpond_connector::Legacy;
 use millpond_connector::codec::KeyCodec;
-use millpond_connector::rules::Rules;
 use millpond_state::hash;
 use std::any::TypeId;
 use std::sync::Arc;
@@ -51,7 +51,7 @@ pub(crate) fn shuffle<K: Key, V: Send + 'static>(
     Exchange::new(parent, partitions, move |parent, m, task| {
         let mut buckets: Vec<Bucket<Keyed<K, V>>> = filled(partitions, Bucket::new);
         let (mut hashes, mut checked) = (hash::Hashes::default(), false);
-        let codec = of_state.unwrap_or_else(key_codec::<K>);
+        let codec = of_state.unwrap_or_else(|| key_codec::<K>(&task.legacy));
         parent.op.compute(m, task, &mut |chunk| {
             task.enter_with(&label, chunk.len());
             if let [(key, _), ..] = chunk.as_slice() {
@@ -86,10 +86,10 @@ fn check_key<K: Key>(codec: &KeyCodec, key: &K, checked: &mut bool) -> Result<()
     Ok(())
 }
 
-/// Returns the codec for keys that no state keeps. Call it in a task, whose batch an older release may have planned.
-pub(super) fn key_codec<K: Key>() -> KeyCodec {
+/// Returns the codec for keys that no state keeps.
+pub(super) fn key_codec<K: Key>(legacy: &Legacy) -> KeyCodec {
     let codec = KeyCodec::of::<K>();
-    if Rules::of_batch() < Rules::Second { codec.with_exact_decimals() } else { codec }
+    if legacy.operators.decimal_keys_are_exact { codec.with_exact_decimals() } else { codec }
 }
 
 #[cold]
@@ -122,7 +122,7 @@ impl<'b, K: Key, V: Send + 'static> Rdd<'b, (K, V)> {
         let exchange = Exchange::new(self, partitions, move |parent: &Rdd<'static, (K, V)>, m, task| {
             let mut tables: Vec<CombineTable<K, C>> = filled(partitions, CombineTable::new);
             let (mut block, mut checked, add) = (Block::new(), false, pulsing(task.watch(), &add));
-            let codec = of_state.unwrap_or_else(key_codec::<K>);
+            let codec = of_state.unwrap_or_else(|| key_codec::<K>(&task.legacy));
             parent.op.compute(m, task, &mut |chunk| {
                 task.enter_with(&inner, chunk.len());
                 // Groups hold every value.

@@ -175,8 +175,7 @@ pub(crate) struct RddEnv {
 }
 
 impl RddEnv {
-    /// Returns how the batch differs from those of this release.
-    #[allow(dead_code)]
+    /// Returns what the replay of an inherited plan must do differently.
     pub(crate) fn legacy(&self) -> Arc<millpond_connector::Legacy> {
         self.executor.reports.inherited.of_batch()
     }

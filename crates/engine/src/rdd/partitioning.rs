@@ -98,8 +98,8 @@ impl<'b, K: Key, V: Send + 'static> Rdd<'b, (K, V)> {
     pub fn partition_by(self, partitions: usize) -> Self {
         let partitions = partitions.max(1);
         let label = self.label("partition_by");
+        let codec = super::keyed::key_codec::<K>(&self.env.legacy());
         self.redistribute(&label, partitions, move |_| {
-            let codec = super::keyed::key_codec::<K>();
             move |(key, _): &(K, V)| {
                 let hash = hash::hash_with(&codec, key).map_err(|error| Error::from(error).context("a key"))?;
                 // Scale the high half of the hash, so that patterns in the low bits do not matter.

@@ -2,7 +2,6 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use millpond_connector::doubt::VIEW_PART;
 use millpond_connector::error::{Error, Result};
 
 /// The kind of a table.
@@ -11,6 +10,8 @@ pub(crate) const TABLE: &str = "as_table";
 pub(super) const CO_PARTITIONED: &str = "[co-partitioned]";
 /// Marks an operator whose keys are all in the first task.
 pub(super) const GATHERED: &str = "[gathered]";
+/// Follows the name of a view in those of its operators.
+pub(super) const VIEW_PART: &str = ".sql-";
 /// The kind of the part that says how a view reads stored rows. Pairs of hashes follow: what is read, and as what.
 pub(super) const READINGS: &str = "readings";
 /// Precedes the number of best values that an operator keeps.
@@ -214,9 +215,9 @@ pub(crate) fn keys_have_moved(name: &str) -> Error {
     ))
 }
 
-/// Returns whether two descriptions mean the same part. `was` may be in the words of an earlier release.
+/// Returns whether two descriptions mean the same part. `was` is stored, and may have other words.
 fn is_same_part(was: &str, is: &str) -> bool {
-    // The first release listed the subscription, which may now change because positions name their topics.
+    // A stored description can list the subscription, which may change because positions name their topics.
     let had_subscription = ["kafka source topics ", "kafka source partitions "].iter().any(|old| was.starts_with(old));
     // A model whose initial file is stored replays without the program's.
     let after_version = |part: &str| {

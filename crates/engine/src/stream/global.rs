@@ -202,7 +202,7 @@ impl<'g, S: Value + Sync> GlobalState<'g, S> {
     }
 
     /// Declares that what readers compute from the value can differ between machines (ML8). If a replay gives a sink downstream
-    /// other output than it has committed, the context then shows a doubt instead of stopping.
+    /// other output than it has committed, the context then counts the incident `replay_on_other_cpu` instead of stopping.
     ///
     /// ```
     /// # fn f(network: millpond::stream::GlobalState<'_, Vec<u8>>) {

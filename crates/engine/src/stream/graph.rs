@@ -128,8 +128,7 @@ impl Graph<'_> {
             )));
         }
         parts.finish_tables();
-        parts.doubt_replacements();
-        parts.outlets.demand_choices();
+        parts.check_replacements()?;
         Ok(parts)
     }
 

@@ -5,7 +5,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use millpond_connector::doubt::Doubts;
+use millpond_connector::error::{Error, Result};
 use millpond_connector::guard::UserCode;
+use millpond_connector::remedy::Term;
 use millpond_connector::sink::{AcceptsChange, Shared, Sink};
 
 use super::{AnyOperator, AnySource, Fingerprint, Output, PartInfo, Readable};
@@ -15,7 +17,7 @@ use crate::exec::Accumulator;
 #[derive(Default)]
 pub(crate) struct GraphParts {
     pub(crate) doubts: Doubts,
-    pub(super) outlets: super::outlets::Outlets,
+    pub(super) removals: super::removals::Removals,
     pub(crate) sources: Vec<Box<dyn AnySource>>,
     /// The numbers of those whose stream has several handles.
     pub(super) cloned_sources: Vec<usize>,
@@ -114,6 +116,15 @@ impl GraphParts {
     /// Returns whether the program has called `accept_changed_program`.
     pub(crate) fn accepts_change(&self) -> bool {
         self.shared_by_sinks.get::<AcceptsChange>().0.get().is_some()
+    }
+
+    /// Refuses a change of the program that would spoil results, unless the program accepts it.
+    pub(super) fn refuse_change(&self, problem: &str, remedy: &str) -> Result<()> {
+        const ACCEPT: Term = Term("call accept_changed_program()", "pass accept_changed_program=True");
+        if self.accepts_change() {
+            return Ok(());
+        }
+        Err(Error::configuration(format!("{problem}. {remedy}. If that does no harm, {ACCEPT} for this start")))
     }
 }
 

@@ -43,7 +43,10 @@ impl<'g, K: Key, V: Send + 'static> DStream<'g, (K, V)> {
 }
 
 impl<'g, K: Key + Clone, V: Clone + Send + 'static> DStream<'g, (K, V)> {
-    /// Returns every pair of values whose key occurs in both streams in the same batch.
+    /// Returns every pair of values whose key occurs in both streams in the same batch. The incident `unmatched_records` counts the
+    /// other values.
+    ///
+    /// Records of two sources seldom meet in one batch. Join those with [`join_between`](super::event::EventStream::join_between).
     ///
     /// ```
     /// # use millpond::prelude::*;
@@ -55,7 +58,8 @@ impl<'g, K: Key + Clone, V: Clone + Send + 'static> DStream<'g, (K, V)> {
     /// # }
     /// ```
     pub fn join<W: Clone + Send + 'static>(self, other: DStream<'g, (K, W)>) -> DStream<'g, (K, (V, W))> {
-        self.with("join", other, |left, right, _| left.join(right))
+        let place: Arc<str> = format!("{}.join({})", self.upstream.join("+"), other.upstream.join("+")).into();
+        self.with("join", other, move |left, right, _| left.join_counting(right, Some(place.clone())))
     }
 
     /// Like [`join`](DStream::join), but keeps a left value without a match, paired with `None`.

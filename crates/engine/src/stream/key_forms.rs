@@ -5,8 +5,7 @@ use std::collections::BTreeSet;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
 
-use millpond_connector::doubt::{Doubt, Doubts};
-use millpond_connector::{Datum, Result};
+use millpond_connector::{Datum, Error, Result};
 
 use super::{DStream, Graph, Node};
 
@@ -21,6 +20,8 @@ pub struct KeyForms(Arc<Sample>);
 #[derive(Debug, Default)]
 struct Sample {
     keys: AtomicUsize,
+    /// How many of them are texts without a digit.
+    words: AtomicUsize,
     forms: Mutex<BTreeSet<String>>,
 }
 
@@ -34,7 +35,9 @@ impl KeyForms {
         if let Some(key) = key.downcast_ref::<Datum>().filter(|_| !self.is_full())
             && let Some(form) = millpond_state::form_of_datum(key)
         {
+            let is_word = key.as_str().is_some_and(|text| !text.bytes().any(|byte| byte.is_ascii_digit()));
             self.0.keys.fetch_add(1, Ordering::Relaxed);
+            self.0.words.fetch_add(is_word.into(), Ordering::Relaxed);
             self.0.forms.lock().unwrap_or_else(PoisonError::into_inner).insert(form);
         }
     }
@@ -43,6 +46,14 @@ impl KeyForms {
         if !forms.is_empty() && !self.is_full() {
             self.0.forms.lock().unwrap_or_else(PoisonError::into_inner).extend(forms.iter().cloned());
         }
+    }
+
+    /// Returns whether these are words such as "guest" among the numbers of the other side. No conversion would give them a partner.
+    fn are_words_among(&self, other: &BTreeSet<String>) -> bool {
+        let words = self.0.words.load(Ordering::Relaxed);
+        // The forms of classes and collections have a colon or a space.
+        let is_numeric = |form: &String| !["str", "bytes"].contains(&&**form) && !form.contains([':', ' ']);
+        words > 0 && words == self.0.keys.load(Ordering::Relaxed) && other.iter().all(is_numeric)
     }
 
     fn all(&self) -> BTreeSet<String> {
@@ -58,7 +69,7 @@ pub(crate) struct JoinedKeys {
 }
 
 impl JoinedKeys {
-    /// Raises a doubt after the first batch in which both sides have had keys, if none can equal one of the other side.
+    /// Stops the pipeline if each side has keys of one type, and they differ, so that no record could find its partner.
     pub(crate) fn doubt(&self) -> Result<()> {
         if self.is_decided.load(Ordering::Relaxed) {
             return Ok(());
@@ -67,10 +78,18 @@ impl JoinedKeys {
         if left.is_empty() || right.is_empty() {
             return Ok(());
         }
-        if left.is_disjoint(&right) {
-            let [left, right] = [left, right].map(|forms| Vec::from_iter(forms).join("` or `"));
-            let detail = format!("a join looks for keys of the type `{left}` among keys of the type `{right}`");
-            Doubts::here().at(self.place.clone()).raise(Doubt::UNLIKE_KEYS, 1, detail)?;
+        if let ([left_form], [right_form]) = (&Vec::from_iter(&left)[..], &Vec::from_iter(&right)[..])
+            && left_form != right_form
+        {
+            if self.sides[0].are_words_among(&right) || self.sides[1].are_words_among(&left) {
+                return Ok(());
+            }
+            return Err(Error::configuration(format!(
+                "the join at `{}` looks for keys of the type `{left_form}` among keys of the type `{right_form}`, so it finds nothing. \
+                 Convert the keys of one side. Give new names to the windows and tables that have stored its former keys, and to the \
+                 source of such a table. If a side has keys of several types, pass accept_changed_program=True for this start",
+                self.place
+            )));
         }
         self.is_decided.store(true, Ordering::Relaxed);
         Ok(())
@@ -81,7 +100,8 @@ impl Graph<'_> {
     /// Compares the keys on the two sides of a join. It is public for the Python package.
     #[doc(hidden)]
     pub fn joins_keys(&self, place: &str, sides: [KeyForms; 2]) {
-        self.with_parts(|parts| parts.joins.push(JoinedKeys { place: place.into(), sides, is_decided: false.into() }));
+        let join = JoinedKeys { place: place.into(), sides, is_decided: self.accepts_change().into() };
+        self.with_parts(|parts| parts.joins.push(join));
     }
 }
 

@@ -298,7 +298,7 @@ impl DStream<'_, Untyped> {
     ) {
         self.needs_complete_results();
         if has_tombstones {
-            self.graph.with_parts(|parts| parts.outlets.needs_removals(&self.upstream));
+            self.graph.with_parts(|parts| parts.removals.needs_removals(&self.upstream));
         }
         let (name, number, keep_values) = self.graph.add_sink(name, (sink, at_least_once), &self.upstream);
         self.graph.note_steps(&name, &self.lineage);

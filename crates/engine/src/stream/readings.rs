@@ -1,10 +1,9 @@
 //! How a view reads the stored rows of its tables, such as the value of an enum's member. A row must leave a view as it has come.
 
-use millpond_connector::doubt::{Doubt, VIEW_PART};
 use millpond_connector::error::Result;
 use xxhash_rust::xxh3::xxh3_64;
 
-use super::fingerprint::READINGS;
+use super::fingerprint::{READINGS, VIEW_PART};
 use super::{Fingerprint, Graph, GraphParts};
 
 pub(super) struct Reading {
@@ -37,7 +36,10 @@ impl GraphParts {
         for Reading { view, what, name, value } in &self.readings {
             let known = earlier.0.get(&part_of(view)).and_then(|all| all.split_once(&format!(" {name}=")));
             if known.is_some_and(|(_, rest)| !rest.starts_with(value)) {
-                self.doubts.at(&**view).raise(Doubt::CHANGED_READING, 1, format_args!("{what} has changed"))?;
+                let problem = format!(
+                    "{what} has changed, so a stored row could leave the view `{view}` with another value than it came with"
+                );
+                self.refuse_change(&problem, "Give the view a new name")?;
             }
         }
         Ok(())

@@ -52,8 +52,8 @@ impl Graph<'_> {
 }
 
 impl<T> DStream<'_, T> {
-    /// Numbers the functions of this stream. In a cluster, another number counts like another step before or after a shuffle, so the
-    /// edition does not let two versions share a record. Raise it when a function gives its records another meaning.
+    /// Numbers the functions of this stream. In a cluster, another number counts like another step before or after a shuffle, so
+    /// two versions never share a record. Raise it when a function gives its records another meaning.
     ///
     /// ```
     /// # fn f(euros: millpond::DStream<'_, (String, u64)>) {

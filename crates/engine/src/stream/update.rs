@@ -2,7 +2,7 @@
 
 use crate::exec::blame::for_key;
 use millpond_connector::codec;
-use millpond_connector::doubt::{Doubt, Doubts};
+use millpond_connector::remedy::Term;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
 
@@ -212,7 +212,7 @@ impl<'g, K: Key, V: Send + 'static> DStream<'g, (K, V)> {
     ) -> DStream<'g, (K, O)> {
         let (f, scratch) = (Arc::new(f), Arc::new(Scratch::default()));
         let (scope, repeats) = (self.scope.combined(), f.others.is_some());
-        let needs_removals = self.graph.with_parts(|parts| parts.outlets.omits_removals(name));
+        let needs_removals = self.graph.with_parts(|parts| parts.removals.omits_removals(name));
         let mut updated = self.keyed_operator(name, kind, KeyedState::add_plain, move |batch, _| {
             Ok(UpdateRdd {
                 batch,
@@ -435,9 +435,13 @@ impl<K: Key, V: Send + 'static, S: Value, O> UpdateRdd<K, V, S, O> {
             };
             snapshots.set(partition, gathered);
         }
-        if omitted > 0 && self.needs_removals.load(Ordering::Relaxed) {
-            let detail = "a state is removed, but the sink gets no tombstone, so its readers keep the last value";
-            Doubts::here().at(self.batch.label.clone()).raise(Doubt::MISSING_TOMBSTONE, omitted as u64, detail)?;
+        if omitted > 0 && self.needs_removals.load(Ordering::Relaxed) && !task.legacy.is_committed {
+            const REMEDY: Term =
+                Term("Use update_active_by_key_with_removals", "Use update_active_by_key with with_removals=True");
+            return Err(Error::configuration(format!(
+                "`{}` has removed a state, but its topic or table gets no tombstone, and would keep the last value. {REMEDY}",
+                self.batch.label
+            )));
         }
         Ok((state, times))
     }

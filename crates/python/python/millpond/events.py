@@ -17,8 +17,8 @@ from millpond.aggregations import Count, count
 from millpond.calls import CallFailed, Calls
 from millpond.collections import Collection
 from millpond.connectors import Sink
-from millpond.streams import DStream, Reduce
-from millpond.tables import Table
+from millpond.streams import DStream, Reduce, as_events
+from millpond.tables import LatestRows, Table
 
 T = TypeVar("T", covariant=True)
 U = TypeVar("U")
@@ -64,7 +64,7 @@ def edits_of(pair: tuple[Any, Any]) -> list[tuple[Any, Any]]:
 class EventStream(Calling, Generic[T]):
     """A stream whose records have a time: see `DStream.event_time`. It can have several readers.
 
-    Operators drop late records, which is a doubt, unless an output reads them from `split_late`.
+    Operators drop and count late records, unless an output reads them from `split_late`.
     """
 
     def _of(self, node: Node) -> EventStream[Any]:
@@ -147,21 +147,30 @@ class EventStream(Calling, Generic[T]):
             keeps_left=True,
         )
 
-    def join_table(self: EventStream[tuple[K, V]], table: Table[K, W]) -> EventStream[tuple[K, tuple[V, W]]]:
+    def join_table(self: EventStream[tuple[K, V]], table: Table[K, W] | LatestRows[K, W]) -> EventStream[tuple[K, tuple[V, W]]]:
         """Like `left_join_table`, but drops the values without a row."""
         return self._join_table(table, keeps_left=False)
 
-    def left_join_table(self: EventStream[tuple[K, V]], table: Table[K, W]) -> EventStream[tuple[K, tuple[V, W | None]]]:
+    def left_join_table(
+        self: EventStream[tuple[K, V]], table: Table[K, W] | LatestRows[K, W]
+    ) -> EventStream[tuple[K, tuple[V, W | None]]]:
         """Pairs each value with the row that a `versioned` table had at its time, or with None. In a cluster, `shuffle` first.
 
         The join stores the versions and the records that wait, as `STREAM.TABLE` after the last name in this stream.
+        With `table.latest()`, each value gets the newest row instead, and the join stores nothing.
         """
         return self._join_table(table, keeps_left=True)
 
-    def _join_table(self, table: Table[Any, Any], **arguments: Any) -> EventStream[Any]:
+    def _join_table(self, rows: Table[Any, Any] | LatestRows[Any, Any], **arguments: Any) -> EventStream[Any]:
+        table, has_state = (rows._table, False) if isinstance(rows, LatestRows) else (rows, True)
         if not isinstance(table, Table):
             raise TypeError(f"join_table needs a Table, but it got {table!r}. Make one with to_table")
-        has_state, arguments["place"] = "delay" in table._node.arguments, table._node.last_name()
+        if has_state and "delay" not in table._node.arguments:
+            raise TypeError(
+                f"a stream with event time cannot join the plain table {table._node.last_name()!r}. "
+                "Pass table.versioned(delay) for the row at each record's time, or table.latest() for the newest row"
+            )
+        arguments |= {"place": table._node.last_name(), "latest": not has_state}
         if has_state:
             arguments |= {"joined": table._node.arguments["name"], "migrations": table._node.arguments.get("migrations", [])}
         return self._of(self._plan.add(Node("join_by_time", arguments, self._node, table._node, None, True, has_state)))
@@ -198,7 +207,7 @@ class EventStream(Calling, Generic[T]):
         return self._then("in_time_order", name=name)
 
     def drop_duplicates_within(self, name: str, identify: Callable[[T], object], length: Duration) -> EventStream[T]:
-        """Drops a record if one with the same result of `identify` has passed within `length`."""
+        """Drops a record if one with the same result of `identify` has passed within `length`, however late the duplicate is."""
         pairs: EventStream[tuple[Any, Any]] = self.key_by(identify)
         pairs = pairs.shuffle(f"{name}-keys") if self._plan.is_shared else pairs
         return pairs._then("drop_duplicates_within", name=name, length=milliseconds(length, "length"))
@@ -251,6 +260,10 @@ class EventStream(Calling, Generic[T]):
     def gather(self, name: str) -> EventStream[T]:
         """Like `DStream.gather`. Times and watermarks travel with the records."""
         return self._then("gather", name=name)
+
+    def as_events(self) -> EventStream[T]:
+        """Like `DStream.as_events`."""
+        return self._of(self._plan.add(as_events(self._node)))
 
     def into_stream(self) -> DStream[T]:
         """Returns the records without their times."""

@@ -33,6 +33,11 @@ Reduce = Callable[[V, V], V] | Aggregation
 Update = Callable[[list[V], S | None], S | None]
 
 
+def as_events(before: Node) -> Node:
+    """Returns a node that passes on the records of another, in the same form."""
+    return Node("as_events", {}, before, key_type=before.key_type, has_event_time=before.has_event_time, merge=before.merge)
+
+
 class DStream(Outside[T], Collecting[T], Generic[T]):
     """A stream of batches of records. `StreamingContext.source` makes the first one, and each operator returns another.
 
@@ -167,16 +172,12 @@ class DStream(Outside[T], Collecting[T], Generic[T]):
     def transform(self, function: Callable[[list[T]], Iterable[U]], *, every_batch: bool = False) -> DStream[U]:
         """Calls a function with all records of each batch, on one thread.
 
-        Empty batches that were missed, such as during downtime, may be skipped. With `every_batch=True`, the function gets those too.
+        It gets empty batches only with `every_batch=True`, and then all of them, also those that were missed during downtime.
         """
         checked(function, "transform")
 
         def of_batch(records: list[T]) -> list[U]:
-            is_skippable = not records and not every_batch
-            results = list(_functions.in_order(function(records)))
-            if results and is_skippable:
-                _doubts.raise_("skipped_empty_batches", "a transform has output for empty batches, but may skip missed ones")
-            return results
+            return list(_functions.in_order(function(records))) if records or every_batch else []
 
         return self._then("transform", function=of_batch, every_batch=every_batch)
 
@@ -252,7 +253,9 @@ class DStream(Outside[T], Collecting[T], Generic[T]):
     def join(
         self: DStream[tuple[K, V]], other: DStream[tuple[K, W]], *, match_none: bool = True
     ) -> DStream[tuple[K, tuple[V, W]]]:
-        """Returns all pairs of values that have the same key in the same batch.
+        """Returns all pairs of values that have the same key in the same batch, and counts the other values as unmatched.
+
+        Records of two sources seldom meet in one batch. Join those with `EventStream.join_between`.
 
         None is a key like any other. With `match_none=False`, it has no partner, like NULL in SQL.
         """
@@ -280,6 +283,14 @@ class DStream(Outside[T], Collecting[T], Generic[T]):
         """Keeps the newest value of each key as state. None removes its key."""
         return tables.Table(self, name)
 
+    def as_events(self) -> DStream[T]:
+        """Says that each record is a fact of its own, like `toStream` in Kafka Streams. It changes neither records nor stored state.
+
+        Running totals and the updates of a table replace each other, and overlapping windows repeat their records. Without this call,
+        the start fails if an operator accumulates such results, or if a table of them would keep stale rows.
+        """
+        return self._of(self._plan.add(as_events(self._node)))
+
     def as_table(self: DStream[Change[V]], name: str, table: str | None = None) -> tables.Table[Any, V]:
         """Keeps the rows of a `PostgresSource` as state, by their primary key. `table` chooses one of several, and defaults to `name`."""
         rows = tables.of_changes(self, name, table)
@@ -302,6 +313,8 @@ class DStream(Outside[T], Collecting[T], Generic[T]):
             key, (left, right) = group
             if left and right and key is not None:
                 return [(key, (one, partner)) for one in left for partner in right]
+            if not keeps:
+                _doubts.raise_("unmatched_records", "join drops records without a partner in the same batch", count=len(left + right))
             alone = [(key, (one, None)) for one in left if "keeps_left" in keeps]
             return alone + [(key, (None, one)) for one in right if "keeps_right" in keeps]
 
@@ -377,8 +390,8 @@ class DStream(Outside[T], Collecting[T], Generic[T]):
         `idle_after` does not hold it back; None waits for ever. Records that are more than `at_most_ahead` ahead of their batch do not
         advance it, nor do those that are far ahead of their neighbours; `timedelta.max` trusts all times.
 
-        `in_silence` applies while all partitions are idle. With "stand_still", a pause makes no record late, and the last windows wait
-        for newer records. With "keep_pace", they close, but records after a pause can be late. Only edition 2 stands still by default.
+        `in_silence` applies while all partitions are idle. With "stand_still", the default, a pause makes no record late, and the last
+        windows wait for newer records. With "keep_pace", they close, but records after a pause can be late.
         """
         from millpond.events import EventStream
 
@@ -572,7 +585,8 @@ class DStream(Outside[T], Collecting[T], Generic[T]):
         In the format `text`, a tuple of two is a key and a value. `str` and `bytes` are written as they are, and other values as JSON.
         The functions `key` and `value` choose both from any record.
         """
-        self._sink(name, sink, key, value)
+        # A sink asks its input whether None is a removal.
+        (self._of(self._node.input) if self._node.input and self._node.operator == "as_events" else self)._sink(name, sink, key, value)
 
     def for_each_batch(self, function: Callable[[list[T], int], object]) -> None:
         """Calls `function(records, batch time in ms)` for each batch. After a crash, it can be called again for a batch."""

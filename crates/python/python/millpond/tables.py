@@ -101,9 +101,11 @@ class Table(Stream, Generic[K, R]):
         return Grouped(lambda: self.weighted().map(grouped), self._derive)
 
     def key_by(self, name: str, function: Callable[[K, R], G]) -> Table[G, R]:
-        """Returns a table of the same rows under the unique key `function(key, row)`. While several have it, the first one stays."""
+        """Returns a table of the same rows under the unique key `function(key, row)`.
+
+        A row that takes the key of another one fails its batch. In a cluster, that is an incident, and the first row stays.
+        """
         checked(function, "key_by")
-        doubt = "contested_key" if self._plan.is_shared else "duplicate_key"
 
         def claim(owners: list[list[Any]], owner: tuple[K, R], weight: int) -> list[list[Any]]:
             known = next((one for one in owners if one[0] == owner[0]), None)
@@ -117,8 +119,10 @@ class Table(Stream, Generic[K, R]):
 
         def first(owners: list[list[Any]]) -> Any:
             owners[:] = [one for one in owners if one[1] is not None]
-            if len(owners) > 1:
-                _doubts.raise_(doubt, "several rows have the same new key", count=len(owners) - 1)
+            if len(owners) > 1 and self._plan.is_shared:
+                _doubts.raise_("contested_key", "several rows have the same new key", count=len(owners) - 1)
+            elif len(owners) > 1:
+                raise ValueError(f"several rows have the same key in `{name}`. Choose a unique key, or use group_by")
             return owners[0][1]
 
         return self.group_by(lambda key, row: (function(key, row), (key, row)))._fold(name, "a new key", list, claim, first)
@@ -134,6 +138,10 @@ class Table(Stream, Generic[K, R]):
             time = checked(valid_from, "valid_from")
             self._node.arguments["valid_from"] = lambda row: epoch_ms(time(row))
         return self
+
+    def latest(self) -> LatestRows[K, R]:
+        """Makes `EventStream.join_table` find the newest row, whatever the time of the record is. Downtime can change its results."""
+        return LatestRows(self)
 
     def join(
         self,
@@ -187,6 +195,13 @@ class Table(Stream, Generic[K, R]):
         """Sets the version of the rows, like `DStream.schema`."""
         self._schema(version, migrate)
         return self
+
+
+class LatestRows(Generic[K, R]):
+    """The newest rows of a table: see `Table.latest`."""
+
+    def __init__(self, table: Table[K, R]) -> None:
+        self._table = table
 
 
 def of_changes(changes: DStream[Any], name: str, table: str | None) -> Table[Any, Any]:

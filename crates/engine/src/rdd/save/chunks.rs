@@ -1,8 +1,6 @@
 //! Checksummed chunks of values, the content of an object file. See "Object files" in docs/formats.md.
 
-use millpond_connector::codec::{self, Conversion, IgnoredFields, Shape, Special, Structure};
-use millpond_connector::doubt::{Doubt, Doubts};
-use std::collections::BTreeSet;
+use millpond_connector::codec::{self, Conversion, Shape, Structure};
 use std::io::{self, Read};
 use std::path::Path;
 
@@ -18,7 +16,7 @@ const MAGIC: [u8; 8] = *b"MPOBJECT";
 const VERSION: u32 = 2;
 /// The count of the chunk that has the shape.
 const SHAPE: u32 = u32::MAX;
-/// The count of a chunk with the path of a field that the saved type writes, and does not read.
+/// The count of a chunk with a note about a field, which readers skip.
 const UNREAD: u32 = u32::MAX - 1;
 const HEADER_BYTES: usize = 24;
 const CHUNK_HEADER_BYTES: usize = 12;
@@ -39,7 +37,6 @@ pub(crate) struct ObjectWriter<'a, W> {
     chunk: Vec<u8>,
     in_chunk: u32,
     records: u64,
-    ignored: IgnoredFields,
 }
 
 impl<'a, W: Put> ObjectWriter<'a, W> {
@@ -52,7 +49,7 @@ impl<'a, W: Put> ObjectWriter<'a, W> {
         let checksum = crc32fast::hash(&header[..20]);
         header[20..].copy_from_slice(&checksum.to_le_bytes());
         out.put(&header)?;
-        Ok(ObjectWriter { out, chunk: Vec::new(), in_chunk: 0, records: 0, ignored: IgnoredFields::default() })
+        Ok(ObjectWriter { out, chunk: Vec::new(), in_chunk: 0, records: 0 })
     }
 
     pub(crate) fn write<T: Serialize + DeserializeOwned>(&mut self, values: &[T]) -> Result<()> {
@@ -64,11 +61,6 @@ impl<'a, W: Put> ObjectWriter<'a, W> {
             let at = self.chunk.len();
             self.chunk.extend_from_slice(&[0; 4]);
             codec.encode_stable(value, &mut self.chunk)?;
-            if codec.shape().is_open() {
-                for field in self.ignored.find::<T>(&self.chunk[at + 4..]) {
-                    put_chunk(self.out, UNREAD, field.as_bytes())?;
-                }
-            }
             let length = (self.chunk.len() - at - 4) as u32;
             self.chunk[at..at + 4].copy_from_slice(&length.to_le_bytes());
             self.in_chunk += 1;
@@ -141,7 +133,7 @@ pub(crate) fn read_values<T: DeserializeOwned>(
 ) -> Result<u64> {
     let mut records = 0_u64;
     let mut payload = Vec::new();
-    let mut saved = SavedType::default();
+    let mut conversion = Conversion::default();
     loop {
         let mut header = [0; CHUNK_HEADER_BYTES];
         read_exact(path, file, &mut header)?;
@@ -155,19 +147,13 @@ pub(crate) fn read_values<T: DeserializeOwned>(
             return Err(damaged(path, &format!("is damaged behind {records} values")));
         }
         if count == SHAPE {
-            saved = SavedType::new(path, &String::from_utf8_lossy(&payload), Shape::of::<T>())?;
+            conversion = conversion_of(path, &String::from_utf8_lossy(&payload), Shape::of::<T>())?;
             continue;
         }
         if count == UNREAD {
-            saved.unread.insert(String::from_utf8_lossy(&payload).into_owned());
             continue;
         }
         if count == 0 {
-            if saved.ignored.is_some_and(|ignored| ignored.has_skipped()) {
-                let (path, read) = (path.display(), std::any::type_name::<T>());
-                let detail = format!("{path} has too many different fields to check that {read} reads each");
-                Doubts::here().at("object_file").raise(Doubt::UNCHECKED_FIELDS, 1, detail)?;
-            }
             let mut more = Vec::new();
             file.by_ref().take(1).read_to_end(&mut more).map_err(|error| failed("read", path, error))?;
             let whole = more.is_empty() && payload == records.to_le_bytes();
@@ -183,7 +169,7 @@ pub(crate) fn read_values<T: DeserializeOwned>(
             let Some((value, behind)) = behind.split_at_checked(length) else {
                 return Err(damaged(path, "is damaged: a value is longer than its chunk"));
             };
-            let value = saved.read::<T>(value);
+            let value = conversion.apply(value).and_then(|bytes| codec::decode::<T>(&bytes)).map_err(Error::from);
             values.push(value.map_err(|error| error.context(format!("{} holds other values", path.display())))?);
             rest = behind;
             if values.len() == chunk_len::<T>() {
@@ -197,49 +183,17 @@ pub(crate) fn read_values<T: DeserializeOwned>(
     }
 }
 
-const WAY_OUT: &str = "Read them as the saved type, and convert them with `map`";
-
-/// What a file says about the type of its values.
-#[derive(Default)]
-struct SavedType {
-    conversion: Conversion,
-    /// Set if the shapes do not show all fields.
-    ignored: Option<IgnoredFields>,
-    /// The fields that the saved type has ignored too.
-    unread: BTreeSet<String>,
-}
-
-impl SavedType {
-    fn new(path: &Path, recorded: &str, wanted: &Shape) -> Result<Self> {
-        let saved = |conversion, was_open| SavedType {
-            conversion,
-            ignored: (was_open || wanted.is_open()).then(IgnoredFields::default),
-            unread: BTreeSet::new(),
-        };
-        if recorded == wanted.text() {
-            return Ok(saved(Conversion::default(), false));
-        }
-        let found = Structure::parse_partly(recorded).and_then(|old| {
-            let was_open = old.has(Special::Any) || old.has(Special::Unknown);
-            Some(saved(Conversion::under_any_name(&old, wanted.structure())?, was_open))
-        });
-        found.ok_or_else(|| {
-            let (path, wanted) = (path.display(), wanted.text());
-            let message = format!(
-                "{path} holds other values: they were saved as {recorded}, the code now wants {wanted}. {WAY_OUT}"
-            );
-            Error::new(ErrorKind::Program, message)
-        })
+/// Returns how values of the recorded shape become those of the wanted one.
+fn conversion_of(path: &Path, recorded: &str, wanted: &Shape) -> Result<Conversion> {
+    if recorded == wanted.text() {
+        return Ok(Conversion::default());
     }
-
-    fn read<T: DeserializeOwned>(&mut self, bytes: &[u8]) -> Result<T> {
-        let bytes = self.conversion.apply(bytes)?;
-        let value = codec::decode(&bytes)?;
-        let mut ignored = self.ignored.iter_mut().flat_map(|ignored| ignored.find::<T>(&bytes));
-        let Some(field) = ignored.find(|field| !self.unread.contains(field)) else { return Ok(value) };
-        let message = format!("{} has no field `{field}`, so it would be lost. {WAY_OUT}", std::any::type_name::<T>());
-        Err(Error::new(ErrorKind::Program, message))
-    }
+    let found = Structure::parse_partly(recorded).and_then(|old| Conversion::under_any_name(&old, wanted.structure()));
+    found.ok_or_else(|| {
+        let (path, wanted) = (path.display(), wanted.text());
+        let problem = format!("{path} holds other values: they were saved as {recorded}, the code now wants {wanted}");
+        Error::new(ErrorKind::Program, format!("{problem}. Read them as the saved type, and convert them with `map`"))
+    })
 }
 
 /// Reads a payload of the given length. Memory grows with the data read, so a corrupt length cannot allocate more than

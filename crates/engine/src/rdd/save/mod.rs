@@ -25,7 +25,7 @@ impl<'b, T: Send + 'static> Rdd<'b, T> {
     /// Writes the records to a new directory as text, with one line per record and one part file per partition. The
     /// directory appears atomically: the files are written to a hidden directory, synced and renamed.
     ///
-    /// A record whose text contains a line break is read back as two, and causes a warning.
+    /// Line breaks within a record are written as `\n` and `\r`.
     ///
     /// ```
     /// # use millpond::{BatchContext, TextFile as _};
@@ -48,7 +48,7 @@ impl<'b, T: Send + 'static> Rdd<'b, T> {
         self.save(directory.as_ref(), text::write_part::<T, false>)
     }
 
-    /// Like [`save_as_text_file`](Rdd::save_as_text_file), but writes line breaks, tabs and backslashes as `\n`, `\r`, `\t` and `\\`.
+    /// Like [`save_as_text_file`](Rdd::save_as_text_file), but also writes tabs and backslashes as `\t` and `\\`.
     ///
     /// ```
     /// # fn f(poems: millpond::Rdd<'_, String>) -> millpond::Result<()> {

@@ -14,6 +14,7 @@ use super::edits::Stamped;
 use super::times::{FoundTruncations, Rank, Removals, Times, Truncations, Version, truncated_ms};
 use crate::exec::{Stage, Task, run_stages};
 use crate::rdd::{Bucket, Key, Keyed, KeyedExchange, Value, filled, shuffle};
+use crate::stream::event::TimeUnit;
 use crate::stream::state::{ComputeOnce, StagedState, Stateful, look_up_encoded};
 use crate::stream::{BatchOutputs, BatchRun, KeyForms, Node, Output};
 use millpond_connector::codec;
@@ -181,7 +182,7 @@ impl<K: Key, R: Value> Stage for TableBatch<K, R> {
         let (mut edited, mut state) = self.lock(task.partition);
         // A failed attempt may have left edits.
         *edited = Edited::new();
-        let (is_ranked, is_versioned) = (self.times.is_ranked(), self.times.versioning.get().is_some());
+        let (is_ranked, is_versioned) = (self.times.is_ranked(&task.legacy), self.times.versioning.get().is_some());
         let needs_row = |edit: &RowEdit<R>| is_ranked || is_versioned || matches!(edit, RowEdit::Patch(_));
         let mut keys = Vec::new();
         for bucket in &buckets {
@@ -196,7 +197,9 @@ impl<K: Key, R: Value> Stage for TableBatch<K, R> {
         let mut slots = look_up_encoded(&mut state, keys.iter().map(KeyBytes::as_bytes))?.into_iter();
         let removed = self.times.removals.get().map(|stored| stored.removals_of(task.partition, &keys)).transpose()?;
         let (removed, truncations) = (removed.unwrap_or_default(), self.truncations());
-        let rows = codec::Codec::new();
+        // Only the first rows show the unit. A later one with a strange time must not stop the pipeline.
+        let checks_unit = self.times.valid_from.get().is_some() && self.state.keys() == 0 && !task.legacy.is_committed;
+        let (rows, mut unit) = (codec::Codec::new(), TimeUnit::Unknown);
         let bytes_of = |row: &R| {
             let mut bytes = Vec::new();
             rows.encode_stable(row, &mut bytes).map(|()| bytes)
@@ -219,8 +222,11 @@ impl<K: Key, R: Value> Stage for TableBatch<K, R> {
                 Some((before, row)) => bytes_of(&before.row)? == bytes_of(row)?,
                 None => false,
             };
-            let stamp = self.times.stamp(stamp, before, row.as_ref(), task.batch.as_ms())?;
-            let ranked = before.filter(|_| is_ranked).map(|before| self.times.rank_of(before));
+            let stamp = self.times.stamp(stamp, before, row.as_ref(), &task.legacy)?;
+            if let Some(time_ms) = stamp.time_ms.filter(|_| checks_unit && row.is_some()) {
+                unit = unit.max(TimeUnit::of(time_ms, task.batch.as_ms()));
+            }
+            let ranked = before.filter(|_| is_ranked).map(|before| self.times.rank_of(before, &task.legacy));
             if let Some(time_ms) = stamp.time_ms.filter(|_| is_versioned && !is_known) {
                 edited.versions.extend(gone_ms.map(|gone_ms| (gone_ms, key.clone(), Version::REMOVED)));
                 edited.versions.push((time_ms, key.clone(), Version { row: row.clone(), is_copy: stamp.is_copy }));
@@ -237,6 +243,7 @@ impl<K: Key, R: Value> Stage for TableBatch<K, R> {
             }
             edited.set(key, row.map(|row| Stored { row, generation }));
         }
+        unit.check("valid_from", &self.name)?;
         let Edited { rows, versions, .. } = &mut *edited;
         for (key, row) in rows {
             if let Some(gone_ms) = row.as_ref().and_then(|row| truncated_ms(&truncations, row.generation)) {

@@ -2,6 +2,8 @@
 
 use millpond_connector::codec::KeyCodec;
 use millpond_connector::doubt::{Doubt, Doubts};
+use millpond_connector::error::{Error, ErrorKind};
+use millpond_connector::guard;
 use millpond_state::KeyBytes;
 
 use super::groups::{GROUPS, was_never_added};
@@ -63,8 +65,8 @@ impl<'g, K: Key, R: Value> MaterializedTable<'g, K, R> {
         rows.to_table(name).derived("a map", self.state_name())
     }
 
-    /// Returns a table of the same rows under another unique key, which can change hands within a batch. While several rows have
-    /// it, the first one stays, which is the doubt [`DUPLICATE_KEY`](Doubt::DUPLICATE_KEY).
+    /// Returns a table of the same rows under another unique key, which can change hands within a batch. A row that takes the key of
+    /// another one fails its batch. In a cluster, that is the incident `contested_key`, and the first row stays.
     ///
     /// ```
     /// # use millpond::{MaterializedTable, prelude::*};
@@ -80,8 +82,9 @@ impl<'g, K: Key, R: Value> MaterializedTable<'g, K, R> {
     where
         K: Clone,
     {
-        // Each task sends its changes when it has them.
-        let doubt = if self.place.graph.tasks().is_some() { Doubt::CONTESTED_KEY } else { Doubt::DUPLICATE_KEY };
+        // Each task sends its changes when it has them, so a row can take a key before another has given it up.
+        let (has_tasks, inherited) = (self.place.graph.tasks().is_some(), self.place.graph.inherited());
+        let duplicate = format!("several rows have the same key in `{name}`. Choose a unique key, or use group_by");
         let (codec, place) = (KeyCodec::of::<K>(), format!("{name}{GROUPS}"));
         let owners = self.group_by(move |key, row| {
             (f(key, &row), (or_fail(KeyBytes::encode_with(&codec, key)).as_bytes().to_vec(), row))
@@ -97,11 +100,12 @@ impl<'g, K: Key, R: Value> MaterializedTable<'g, K, R> {
         };
         owners.keep_totals(name, "a new key", Vec::new, claim, move |owners| {
             owners.retain(|(_, row)| row.is_some());
-            Doubts::here().at(&*place).note(
-                doubt,
-                owners.len().saturating_sub(1) as u64,
-                "several rows have the same new key",
-            );
+            if owners.len() > 1 && has_tasks {
+                let others = owners.len() as u64 - 1;
+                Doubts::here().at(&*place).note(Doubt::CONTESTED_KEY, others, "several rows have the same new key");
+            } else if owners.len() > 1 && !inherited.of_batch().is_committed {
+                guard::fail(Error::new(ErrorKind::Program, duplicate.clone()));
+            }
             owners.first().and_then(|(_, row)| row.clone()).unwrap_or_else(|| was_never_added())
         })
     }

@@ -9,7 +9,6 @@ use crate::stream::{DStream, Route};
 use millpond_connector::cluster::{SHARDS, Shuffled, task_of_shard};
 use millpond_connector::codec::{self, KeyCodec};
 use millpond_connector::error::{Error, ErrorKind};
-use millpond_connector::rules::Rules;
 use millpond_connector::source::{RowEdit, Stamp, TableChange, TableEdit};
 
 pub(super) type Stamped<K, R> = (Stamp, TableEdit<K, R>);
@@ -56,7 +55,7 @@ pub(super) fn to_tasks<'g, K: Key, R: Value>(
     let encode = edits.encoder(
         |(_, edit)| serde_json::to_value(edit),
         move |(stamp, edit), _, out| {
-            let note = Some(stamp).filter(|stamp| stamp.time_ms.is_some() && Rules::of_batch() >= Rules::Third);
+            let note = Some(stamp).filter(|stamp| stamp.time_ms.is_some());
             let mut send = |shard| wire.with_note(shard, note, edit, out);
             match edit {
                 TableEdit::Row { key, .. } => send(hash::shard_of(hash::hash_with(&keys.codec(), key)?, SHARDS) as u8),

@@ -5,7 +5,6 @@
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, OnceLock};
 
-use millpond_connector::doubt::Doubt;
 use millpond_connector::error::Result;
 use millpond_connector::source::Use;
 use millpond_state::{StateStore, hash};
@@ -14,6 +13,8 @@ use crate::rdd::{Rdd, RddEnv};
 use crate::stream::outside::each_batch;
 use crate::stream::state::{ADDED, AnyOperator, Stateful};
 use crate::stream::{BatchRun, DStream, Fingerprint, GraphParts, Outside, of_view};
+
+pub(in crate::stream) const RENAME_READER: &str = "Give the reader a new name, and empty the copy that it has written";
 
 /// What a reader gets of its table in a batch.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -76,23 +77,19 @@ impl Fill {
             let [were, are] = [earlier, &parts.fingerprint].map(|program| program.inputs_of(name));
             if were != are && are.first() == Some(&table) {
                 let detail = format!("`{name}` has the rows of the tables {were:?}, and reads {are:?} now");
-                parts.doubts.at(&**name).raise(Doubt::REPLACED_TABLE, 1, detail)?;
+                parts.refuse_change(&detail, "Give the view a new name")?;
             }
         }
         for name in old.iter().map(|reader| &reader.name) {
             let (were, are) = (earlier.tables_before(name), parts.fingerprint.tables_before(name));
-            let doubts = parts.doubts.at(name.clone());
             if let Some(was) = were.difference(&are).next().filter(|_| !were.contains(table)) {
-                doubts.raise(
-                    Doubt::REPLACED_TABLE,
-                    1,
-                    format!("`{name}` has the rows of `{was}`, and reads `{table}` now"),
-                )?;
+                let detail = format!("`{name}` has the rows of `{was}`, and reads `{table}` now");
+                parts.refuse_change(&detail, RENAME_READER)?;
             } else if !were.is_empty() && !were.contains(table) && are.contains(table) && earlier.0.contains_key(table)
             {
                 let detail =
                     format!("`{name}` does not get the existing rows of `{table}`, because it has run without them");
-                doubts.raise(Doubt::UNFILLED_READER, 1, detail)?;
+                parts.refuse_change(&detail, RENAME_READER)?;
             }
         }
         let Some(first) = new.first().filter(|_| earlier.0.contains_key(table)) else { return Ok(()) };
@@ -102,16 +99,22 @@ impl Fill {
         let replaced =
             earlier.0.iter().find(|(name, was)| !parts.fingerprint.0.contains_key(*name) && is_like_a_new_sink(was));
         // A row that comes twice does a mirror no harm.
-        let why = match (old.first(), replaced.filter(|_| !parts.mirrors.contains(&first.name))) {
-            (Some(old), _) => format!("`{}` reads the same stream and has them already", old.name),
-            (_, Some((sink, _))) => format!("it may be a new name for `{sink}`"),
+        let (why, remedy) = match (old.first(), replaced.filter(|_| !parts.mirrors.contains(&first.name))) {
+            (Some(old), _) => (
+                format!("`{}` reads the same stream and has them already", old.name),
+                "Call updates() or differences() once more for it",
+            ),
+            (_, Some((sink, _))) => (
+                format!("it may be a new name for `{sink}`"),
+                "Remove the old sink in one start, and add the new one in the next",
+            ),
             _ => {
                 self.is_new.store(true, Ordering::Relaxed);
                 return Ok(());
             }
         };
         let detail = format!("`{}` does not get the existing rows of `{table}`, because {why}", first.name);
-        parts.doubts.at(first.name.clone()).raise(Doubt::UNFILLED_READER, 1, detail)
+        parts.refuse_change(&detail, remedy)
     }
 }
 

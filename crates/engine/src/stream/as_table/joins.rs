@@ -155,7 +155,7 @@ impl<'g, K: Key, R: Value> MaterializedTable<'g, K, R> {
                     _ => return is_first(run),
                 };
             Err(Error::configuration(format!(
-                "`{old}` is from a release in which 1.5 and 1.50 are two keys, so it cannot be joined with a newer table. Read it again under a new name"
+                "`{old}` has stored 1.5 and 1.50 as two keys, so it cannot be joined with a newer table. Read it again under a new name"
             )))
         });
         let of_left = self

@@ -42,7 +42,7 @@ impl<'g, C: KeyedChange<Key: Key, Row: Value>> DStream<'g, C> {
     /// ```
     pub fn to_table(self, name: &str) -> MaterializedTable<'g, C::Key, C::Row> {
         self.graph.with_parts(|parts| {
-            parts.outlets.needs_removals(&self.upstream);
+            parts.removals.needs_removals(&self.upstream);
             // A function before the table, or another reader of the source, would see them.
             let source =
                 self.source.map(|source| source.number).filter(|number| !parts.cloned_sources.contains(number));

@@ -26,22 +26,23 @@ use serde::{Deserialize, Serialize};
 use self::batch::{Patch, Stored, TableBatch, TableOperator};
 use self::edits::Stamped;
 pub(crate) use self::fills::Fill;
+pub(super) use self::fills::RENAME_READER;
 use self::fills::Share;
 pub(crate) use self::groups::GROUPS;
 pub use self::groups::Grouped;
-pub(super) use self::readers::DROPS;
+pub(super) use self::readers::count_unmatched;
 use self::readers::{Differences, Joined};
 pub use self::sums::Summand;
 use self::times::Times;
 pub(super) use self::times::Version;
 pub(super) use self::versioned::{CompleteUntil, History};
+pub use self::versioned::{LatestRows, RowsForEvents, VersionedTable};
 use super::fingerprint::TABLE;
 use super::scope::Scope;
 use super::state::{Part, Stateful, Types, WindowValues};
 use super::table_load::{TableJoins, TableLoad, Waiting};
 use super::{DStream, PartInfo};
 use crate::rdd::{Compute, Key, Rdd, Value, shuffle};
-use millpond_connector::doubt::Doubt;
 use millpond_connector::source::TableChange;
 
 /// The newest version of each row, by primary key. [`DStream::as_table`] creates it.
@@ -300,8 +301,8 @@ impl<K, R: Value> std::fmt::Debug for MaterializedTable<'_, K, R> {
 }
 
 impl<'g, K: Key, V: Send + 'static> DStream<'g, (K, V)> {
-    /// Like [`left_join_table`](Self::left_join_table), but drops the records whose key has no row. That is the doubt
-    /// [`UNMATCHED_RECORDS`](Doubt::UNMATCHED_RECORDS), which you can allow at the name of the table.
+    /// Like [`left_join_table`](Self::left_join_table), but drops the records whose key has no row. The incident
+    /// `unmatched_records` counts them, at the name of the table.
     ///
     /// ```
     /// # use millpond::prelude::*;
@@ -311,7 +312,6 @@ impl<'g, K: Key, V: Send + 'static> DStream<'g, (K, V)> {
     /// ```
     pub fn join_table<R: Value>(self, table: &MaterializedTable<'g, K, R>) -> DStream<'g, (K, (V, R))> {
         let place = table.place.label.clone();
-        self.graph.with_parts(|parts| parts.outlets.drops(place.clone(), Doubt::UNMATCHED_RECORDS, readers::DROPS));
         let joined = self.with_rows(table, Some(place)).flat_map(|(key, (value, row))| Some((key, (value, row?))));
         joined.in_scope(Scope::WholeKeys)
     }

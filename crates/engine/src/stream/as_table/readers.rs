@@ -89,7 +89,7 @@ impl<K: Key, R: Value> Compute<(u64, (K, Version<R>))> for Versions<K, R> {
                 let Some(stored) = visited.get() else { return Ok::<_, Error>(()) };
                 if self.1 {
                     let version = Version { row: Some(stored.row.clone()), is_copy: false };
-                    add(self.0.times.rank_of(stored).time_ms(), visited.key(), version)?;
+                    add(self.0.times.rank_of(stored, &task.legacy).time_ms(), visited.key(), version)?;
                 }
                 let gone_ms = truncated_ms(&truncations, stored.generation).filter(|_| !edited.contains(visited.key()));
                 gone_ms.map_or(Ok(()), |gone_ms| add(gone_ms, visited.key(), Version::REMOVED))
@@ -107,22 +107,20 @@ impl<K: Key, R: Value> Compute<(u64, (K, Version<R>))> for Versions<K, R> {
     }
 }
 
-pub(in crate::stream) const DROPS: &str = "join_table drops records whose keys have no row";
+pub(in crate::stream) fn count_unmatched(table: &Arc<str>, count: u64) {
+    Doubts::here().at(table.clone()).note(
+        Doubt::UNMATCHED_RECORDS,
+        count,
+        "join_table drops records whose keys have no row",
+    );
+}
 
 pub(super) struct Joined<K, V, R> {
     pub(super) table: Arc<TableBatch<K, R>>,
     pub(super) records: KeyedExchange<K, V>,
     pub(super) label: Arc<str>,
-    /// The place of the doubt, if the records without a row are dropped next.
+    /// The name of the table, if the records without a row are dropped next.
     pub(super) drops_at: Option<Arc<str>>,
-}
-
-impl<K, V, R> Joined<K, V, R> {
-    fn report(&self, task: &Task, unmatched: u64) -> Result<()> {
-        let Some(place) = &self.drops_at else { return Ok(()) };
-        task.unmatched(&self.label, unmatched);
-        Doubts::here().at(place.clone()).raise(Doubt::UNMATCHED_RECORDS, unmatched, DROPS)
-    }
 }
 
 impl<K: Key, V: Send + 'static, R: Value> Compute<(K, (V, Option<R>))> for Joined<K, V, R> {
@@ -146,7 +144,11 @@ impl<K: Key, V: Send + 'static, R: Value> Compute<(K, (V, Option<R>))> for Joine
             (record.key, (record.value, stored.map(|stored| stored.row.clone())))
         });
         in_chunks(joined, &mut |chunk| out(chunk).map(|()| task.enter(&self.label)))?;
-        self.report(task, unmatched)
+        if let Some(table) = &self.drops_at {
+            task.unmatched(&self.label, unmatched);
+            count_unmatched(table, unmatched);
+        }
+        Ok(())
     }
 
     fn retryable(&self) -> bool {

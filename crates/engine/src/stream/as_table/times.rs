@@ -3,16 +3,14 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex, OnceLock, PoisonError};
 
-use millpond_connector::doubt::{Doubt, Doubts};
+use millpond_connector::Legacy;
 use millpond_connector::error::{Error, ErrorKind, Result};
-use millpond_connector::rules::Rules;
 use millpond_connector::source::Stamp;
-use millpond_state::{KeyBytes, StateStore};
+use millpond_state::KeyBytes;
 
 use super::batch::Stored;
 use crate::exec::Task;
-use crate::stream::event::other_unit;
-use crate::stream::state::{AnyOperator, ComputeOnce, StagedState, Stateful, look_up_encoded};
+use crate::stream::state::{ComputeOnce, StagedState, Stateful, look_up_encoded};
 
 /// For how long a removal overrules older versions that arrive after it. Kafka keeps its tombstones as long.
 const REMOVAL_MS: u64 = 24 * SWEEP_MS;
@@ -97,7 +95,7 @@ pub(super) struct Times<R> {
     pub(super) versioning: OnceLock<u64>,
     pub(super) valid_from: OnceLock<ValidFrom<R>>,
     /// Set if the stamps order the changes of a key, and not their arrival.
-    pub(super) removals: OnceLock<Arc<StoredRemovals>>,
+    pub(super) removals: OnceLock<StoredRemovals>,
 }
 
 impl<R> Times<R> {
@@ -105,14 +103,14 @@ impl<R> Times<R> {
         Arc::new(Times { versioning: OnceLock::new(), valid_from: OnceLock::new(), removals: OnceLock::new() })
     }
 
-    pub(super) fn is_ranked(&self) -> bool {
-        self.removals.get().is_some() && Rules::of_batch() >= Rules::Third
+    pub(super) fn is_ranked(&self, legacy: &Legacy) -> bool {
+        self.removals.get().is_some() && !legacy.operators.tables_follow_arrival
     }
 
     /// Returns the rank of a row. Its time is 0 if that is unknown.
-    pub(super) fn rank_of(&self, stored: &Stored<R>) -> Rank {
+    pub(super) fn rank_of(&self, stored: &Stored<R>, legacy: &Legacy) -> Rank {
         let time_ms = self.valid_from.get().map(|valid_from| valid_from(&stored.row));
-        Rank::of(Stamp { time_ms, ..Stamp::default() }).unwrap_or(Rank(if self.is_ranked() {
+        Rank::of(Stamp { time_ms, ..Stamp::default() }).unwrap_or(Rank(if self.is_ranked(legacy) {
             stored.generation
         } else {
             0
@@ -125,17 +123,14 @@ impl<R> Times<R> {
         mut stamp: Stamp,
         before: Option<&Stored<R>>,
         row: Option<&R>,
-        batch_ms: u64,
+        legacy: &Legacy,
     ) -> Result<Stamp> {
         if let Some(valid_from) = self.valid_from.get() {
             // A removal also ends a row that is not valid yet.
             let removed_ms = || Some(stamp.time_ms?.max(before.map_or(0, |before| valid_from(&before.row))));
             stamp = Stamp { time_ms: row.map(valid_from).or_else(removed_ms), is_copy: false, ..stamp };
-            if let Some(unit) = stamp.time_ms.and_then(|time| other_unit(time, batch_ms)) {
-                Doubts::here().raise(Doubt::TIME_UNIT, 1, format!("the times of valid_from look like {unit}"))?;
-            }
         }
-        if stamp.time_ms.is_none() && self.versioning.get().is_some() && Rules::of_batch() >= Rules::Third {
+        if stamp.time_ms.is_none() && self.versioning.get().is_some() && !legacy.operators.tables_follow_arrival {
             let what = match row {
                 Some(_) => {
                     "a row of this versioned table has no time from its source. Take it from a field, with valid_from"
@@ -153,8 +148,10 @@ impl<R> Times<R> {
 impl StoredRemovals {
     /// Returns the removals of these keys in earlier batches.
     pub(super) fn removals_of(&self, partition: usize, keys: &[KeyBytes]) -> Result<Removals> {
-        let Some(stored) = self.0.operator().ok().filter(|_| !keys.is_empty()) else { return Ok(Removals::default()) };
-        let mut rows = stored.partition(partition);
+        if keys.is_empty() {
+            return Ok(Removals::default());
+        }
+        let mut rows = self.0.operator()?.partition(partition);
         let slots = look_up_encoded(&mut rows, keys.iter().map(KeyBytes::as_bytes))?;
         let found =
             slots.into_iter().filter_map(|slot| rows.get(slot).map(|row| (rows.key(slot).to_vec(), Rank(row.0))));
@@ -165,8 +162,10 @@ impl StoredRemovals {
     pub(super) fn keep_removals(&self, task: &Task, Removals(removals): &Removals, interval_ms: u64) -> Result<()> {
         let batch_ms = task.batch.as_ms();
         let sweeps = batch_ms % SWEEP_MS < interval_ms;
-        let Some(stored) = self.0.operator().ok().filter(|_| sweeps || !removals.is_empty()) else { return Ok(()) };
-        let mut state = stored.partition(task.partition);
+        if !sweeps && removals.is_empty() {
+            return Ok(());
+        }
+        let mut state = self.0.operator()?.partition(task.partition);
         let slots = look_up_encoded(&mut state, removals.keys().map(Vec::as_slice))?;
         slots.into_iter().zip(removals.values()).for_each(|(slot, rank)| state.put(slot, Some((rank.0, batch_ms))));
         if sweeps {
@@ -189,18 +188,3 @@ impl StoredRemovals {
 
 /// The rank and the batch time of each key's last removal.
 pub(super) struct StoredRemovals(pub(super) Arc<Stateful<(u64, u64)>>);
-
-impl AnyOperator for StoredRemovals {
-    fn name(&self) -> &str {
-        self.0.name()
-    }
-
-    fn open(&self, store: &StateStore) -> Result<()> {
-        // Members of an older release may continue this state, and would refuse the table.
-        if Rules::of_batch() >= Rules::Third || self.0.is_in(store) { self.0.open(store) } else { Ok(()) }
-    }
-
-    fn close(&self) {
-        self.0.close();
-    }
-}

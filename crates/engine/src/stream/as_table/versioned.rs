@@ -1,5 +1,6 @@
-//! Tables whose rows have the time from which they are valid.
+//! Which row of a table a record with event time gets: the one that was valid at its time, or the newest.
 
+use std::ops::Deref;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -24,31 +25,60 @@ pub(in crate::stream) struct History<'g, K, R> {
     pub(in crate::stream) is_ordered: bool,
 }
 
-impl<'g, K: Key, R: Value> MaterializedTable<'g, K, R> {
-    /// Makes [`EventStream::join_table`](crate::stream::event::EventStream::join_table) find the row that was valid at the time of each
-    /// record. A row is valid from Kafka's timestamp or Postgres's commit, unless you call [`valid_from`](Self::valid_from).
-    ///
-    /// `delay` is how long after its time a change can reach the source, including any difference between the clocks. A record waits
-    /// until the table has all that its source had this long after the record's time.
-    ///
-    /// ```
-    /// # use millpond::{MaterializedTable, prelude::*};
-    /// # fn f<'g>(prices: MaterializedTable<'g, String, i64>) {
-    /// let prices = prices.versioned(seconds(2));
-    /// # }
-    /// ```
-    pub fn versioned(self, delay: Duration) -> Self {
-        let (graph, name) = (&self.place.graph, &self.operator.name);
-        if graph.with_parts(|parts| parts.fingerprint.join_of(name).is_some()) {
-            graph.fail(format!("`{name}` is made of other tables, and misses the versions within a batch. Call versioned on those, and join them"));
-        }
-        if self.operator.times.versioning.set(delay.as_millis().try_into().unwrap_or(u64::MAX)).is_err() {
-            graph.fail(format!("`{name}` is versioned already"));
-        }
-        self.ranked()
-    }
+/// A table whose rows have the time from which they are valid. [`MaterializedTable::versioned`] creates it.
+#[derive(Debug)]
+pub struct VersionedTable<'g, K, R: Value>(MaterializedTable<'g, K, R>);
 
-    /// Takes the times of a [versioned](Self::versioned) table from its rows, in milliseconds since the Unix epoch. A removal has no
+/// The newest rows of a table. [`MaterializedTable::latest`] creates it.
+#[derive(Debug)]
+pub struct LatestRows<'t, 'g, K, R: Value>(&'t MaterializedTable<'g, K, R>);
+
+/// What a stream with event time can join: a [`VersionedTable`] or [`LatestRows`]. A plain table does not say which row you mean:
+///
+/// ```compile_fail,E0277
+/// # use millpond::{MaterializedTable, event::EventStream};
+/// # fn f<'g>(clicks: EventStream<'g, (u64, String)>, names: MaterializedTable<'g, u64, String>) {
+/// let with_names = clicks.left_join_table(&names);
+/// # }
+/// ```
+#[diagnostic::on_unimplemented(
+    message = "a stream with event time cannot join `{Self}`",
+    note = "pass `&table.versioned(delay)` for the row at each record's time, or `&table.latest()` for the newest row"
+)]
+pub trait RowsForEvents<'g, K, R: Value> {
+    /// Returns the table, and whether a join reads its versions.
+    #[doc(hidden)]
+    fn rows(&self) -> (&MaterializedTable<'g, K, R>, bool);
+}
+
+impl<'g, K, R: Value> RowsForEvents<'g, K, R> for VersionedTable<'g, K, R> {
+    fn rows(&self) -> (&MaterializedTable<'g, K, R>, bool) {
+        (&self.0, true)
+    }
+}
+
+impl<'g, K, R: Value> RowsForEvents<'g, K, R> for LatestRows<'_, 'g, K, R> {
+    fn rows(&self) -> (&MaterializedTable<'g, K, R>, bool) {
+        (self.0, false)
+    }
+}
+
+impl<'g, K, R: Value> Deref for VersionedTable<'g, K, R> {
+    type Target = MaterializedTable<'g, K, R>;
+
+    fn deref(&self) -> &Self::Target {
+        &self.0
+    }
+}
+
+impl<'g, K, R: Value> From<VersionedTable<'g, K, R>> for MaterializedTable<'g, K, R> {
+    fn from(table: VersionedTable<'g, K, R>) -> Self {
+        table.0
+    }
+}
+
+impl<K: Key, R: Value> VersionedTable<'_, K, R> {
+    /// Takes the times of the versions from the rows, in milliseconds since the Unix epoch. A removal has no
     /// row, so it keeps the time from its source.
     ///
     /// ```
@@ -58,21 +88,57 @@ impl<'g, K: Key, R: Value> MaterializedTable<'g, K, R> {
     /// # }
     /// ```
     pub fn valid_from(self, time_ms: impl Fn(&R) -> u64 + Send + Sync + 'static) -> Self {
-        let times = &self.operator.times;
-        if times.versioning.get().is_none() || times.valid_from.set(Box::new(time_ms)).is_err() {
-            self.place.graph.fail(format!("valid_from() on `{}`: call it once, after versioned()", self.operator.name));
+        if self.operator.times.valid_from.set(Box::new(time_ms)).is_err() {
+            self.place.graph.fail(format!("valid_from() on `{}`: call it once", self.operator.name));
         }
         self
+    }
+}
+
+impl<'g, K: Key, R: Value> MaterializedTable<'g, K, R> {
+    /// Makes [`EventStream::join_table`](crate::stream::event::EventStream::join_table) find the row that was valid at the time of each
+    /// record. A row is valid from Kafka's timestamp or Postgres's commit, unless you call [`valid_from`](VersionedTable::valid_from).
+    ///
+    /// `delay` is how long after its time a change can reach the source, including any difference between the clocks. A record waits
+    /// until the table has all that its source had this long after the record's time.
+    ///
+    /// Call it after the other settings of the table, such as [`schema`](Self::schema).
+    ///
+    /// ```
+    /// # use millpond::{MaterializedTable, prelude::*};
+    /// # fn f<'g>(prices: MaterializedTable<'g, String, i64>) {
+    /// let prices = prices.versioned(seconds(2));
+    /// # }
+    /// ```
+    pub fn versioned(self, delay: Duration) -> VersionedTable<'g, K, R> {
+        let (graph, name) = (&self.place.graph, &self.operator.name);
+        if graph.with_parts(|parts| parts.fingerprint.join_of(name).is_some()) {
+            graph.fail(format!("`{name}` is made of other tables, and misses the versions within a batch. Call versioned on those, and join them"));
+        }
+        if self.operator.times.versioning.set(delay.as_millis().try_into().unwrap_or(u64::MAX)).is_err() {
+            graph.fail(format!("`{name}` is versioned already"));
+        }
+        VersionedTable(self.ranked())
+    }
+
+    /// Makes [`EventStream::join_table`](crate::stream::event::EventStream::join_table) find the newest row, whatever the time of the
+    /// record is. Results then depend on when a record is processed, so downtime can change them.
+    ///
+    /// ```
+    /// # use millpond::{MaterializedTable, event::EventStream};
+    /// # fn f<'g>(clicks: EventStream<'g, (u64, String)>, names: MaterializedTable<'g, u64, String>) {
+    /// let with_names = clicks.left_join_table(&names.latest());
+    /// # }
+    /// ```
+    pub fn latest(&self) -> LatestRows<'_, 'g, K, R> {
+        LatestRows(self)
     }
 
     /// Lets stamps order the changes of a key, unless the source does. It is public for the Python package.
     #[doc(hidden)]
     pub fn ranked(self) -> Self {
-        let removals = Arc::new(StoredRemovals(Stateful::new::<K>(
-            format!("{}{REMOVALS}", self.operator.name).into(),
-            "removals",
-        )));
-        if !self.has_generations && self.operator.times.removals.set(removals.clone()).is_ok() {
+        let removals = Stateful::new::<K>(format!("{}{REMOVALS}", self.operator.name).into(), "removals");
+        if !self.has_generations && self.operator.times.removals.set(StoredRemovals(removals.clone())).is_ok() {
             self.place.graph.add_operator(removals);
             self.place
                 .graph

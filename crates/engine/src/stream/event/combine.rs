@@ -4,7 +4,6 @@ use std::sync::Arc;
 
 use millpond_connector::codec::KeyCodec;
 use millpond_connector::error::Result;
-use millpond_connector::rules::Rules;
 use millpond_state::{KeyBytes, hash};
 
 use super::panes::Shape;
@@ -22,9 +21,6 @@ pub(super) fn by_pane<K: Key, V: Send + 'static>(
     reduce: Arc<dyn Fn(V, V) -> V + Send + Sync>,
 ) -> Combine<(K, (u64, V))> {
     Box::new(move |parent, label, keys, watermark_ms| {
-        if Rules::of_batch() < Rules::Second {
-            return parent;
-        }
         let open_ms = shape.first_after(watermark_ms);
         Rdd::new(
             parent.env.clone(),

@@ -28,9 +28,9 @@ impl<'g, K: Key, V: Value> Revised<'g, K, V> {
             groups.records.graph.add_parameter(name, "sessions", "with distinct values");
             return groups.convert(|groups| groups.map_values(|revision| revision.map(|values| distinct(&values))));
         }
-        let Revised { mut stream, triggers } = self;
+        let Revised { stream, triggers } = self;
         let (is_early, lateness_ms) = (triggers.is_early, triggers.lateness_ms);
-        stream.allow_lateness(name, triggers.slack_ms());
+        stream.allow_lateness(triggers.slack_ms());
         stream.records.graph.accumulates(name);
         stream.records.graph.with_parts(|parts| parts.companions.push((name.to_owned(), COUNTS)));
         let pairs = stream.map(|pair| (pair, ())).shuffle(&format!("{name}.pairs"));

@@ -2,9 +2,9 @@
 
 use std::sync::Arc;
 
+use millpond_connector::Legacy;
 use millpond_connector::doubt::{Doubt, Doubts};
 use millpond_connector::error::Result;
-use millpond_connector::rules::Rules;
 use millpond_state::{Operator, PartitionGuard};
 
 use super::mark::Mark;
@@ -89,6 +89,7 @@ pub(super) struct Inputs {
     pub(super) readings: Vec<(Origin, Arc<Reading>)>,
     pub(super) in_silence: InSilence,
     pub(super) env: Arc<RddEnv>,
+    pub(super) legacy: Arc<Legacy>,
     pub(super) salts: Arc<Salts>,
     elapsed_ms: u64,
     guards: Operator<Safeguards>,
@@ -109,9 +110,11 @@ impl Inputs {
         Box::new(move |run| {
             let read = |origin: &Origin| Ok((origin.clone(), (origin.source.reading)(run)?));
             let (readings, guards) = (origins.iter().map(read).collect::<Result<_>>()?, state.operator()?);
+            let legacy = run.env.legacy();
             Ok(Inputs {
                 readings,
-                in_silence: in_silence.in_batch(),
+                in_silence: in_silence.in_batch(&legacy),
+                legacy,
                 env: run.env.clone(),
                 salts: salts.clone(),
                 elapsed_ms: run.elapsed_ms,
@@ -159,8 +162,19 @@ impl Inputs {
     ) -> Result<R> {
         self.update(&self.guards, partition, task, |guards| {
             guards.sources.retain(|name, _| self.has(name));
+            self.check_units(guards)?;
             change(guards)
         })
+    }
+
+    /// Checks the first times of each source. Later ones in another unit are wrong clocks, which must not stop the pipeline.
+    fn check_units(&self, guards: &Safeguards) -> Result<()> {
+        for (Origin { source, .. }, reading) in self.readings.iter().filter(|_| !self.legacy.is_committed) {
+            if !guards.sources.get(&*source.name).is_some_and(OfSource::has_times) {
+                reading.unit().check("event_time", &source.name)?;
+            }
+        }
+        Ok(())
     }
 
     /// Advances the watermark of one source. Returns its safeguards.
@@ -173,7 +187,8 @@ impl Inputs {
     ) -> &'s OfSource {
         let (operator, batch) = (&source.name, self.env.batch);
         let guards = guards.sources.entry(operator.to_string()).or_default();
-        if mark.advance(guards, source.settings.in_batch(operator), self.in_silence, reading, batch.as_ms()).is_some() {
+        let settings = source.settings.in_batch(operator, &self.legacy);
+        if mark.advance(guards, settings, self.in_silence, reading, batch.as_ms(), &self.legacy).is_some() {
             let detail = "records are so far ahead of those after them that they do not advance the watermark";
             Doubts::here().at(operator.clone()).note(Doubt::WRONG_CLOCK, 1, detail);
         }
@@ -197,7 +212,8 @@ impl Inputs {
             // A source without partitions is known by the name of its times.
             let name = slowest.filter(|partition| !partition.is_empty()).map_or_else(|| source.name.clone(), Arc::from);
             // A source that has waited for a table from the start has not been silent.
-            let is_idle = slowest.is_none() && (mark.knows_partitions() || Rules::of_batch() < Rules::Third);
+            let is_idle =
+                slowest.is_none() && (mark.knows_partitions() || self.legacy.operators.idle_without_partitions);
             sources.push(Standing { name, watermark_ms, reached_ms, surveyed_ms, is_idle });
         }
         let (is_idle, batch_ms) = (sources.iter().all(|source| source.is_idle), self.env.batch.as_ms());
@@ -214,7 +230,7 @@ impl Inputs {
             report: Report { watermark_ms: common(|source| source.reached_ms), is_idle, as_of_ms: batch_ms },
             held_back_by: awaited.min_by_key(|source| source.watermark_ms).map(|source| source.name.clone()),
         };
-        if Rules::of_batch() >= Rules::Second {
+        if !self.legacy.operators.watermarks_pass_operators {
             self.limit(&mut advanced, sources.len());
         }
         advanced

@@ -107,7 +107,9 @@ impl<K: Key, V: Send + 'static, R: Rules<V>> EventRdd<K, V, R> {
             if R::can_be_late(&value)
                 && self.rules.is_late(state.get(slot).map(|of_key| &of_key.state), time_ms, watermark_ms)
             {
-                late.push(Late { record: (key, value), time_ms, watermark_ms });
+                if !(R::CHECKS_LATE && self.repeats(state, slot, time_ms, call, agenda)) {
+                    late.push(Late { record: (key, value), time_ms, watermark_ms });
+                }
                 return Ok(());
             }
             let passed = if time_ms < passed_ms {
@@ -139,6 +141,29 @@ impl<K: Key, V: Send + 'static, R: Rules<V>> EventRdd<K, V, R> {
         Ok(late)
     }
 
+    /// Returns whether a late record repeats another one. One that `split_late` takes is remembered like any other.
+    fn repeats(
+        &self,
+        state: &mut PartitionGuard<OfKey<R::State>>,
+        slot: Slot,
+        time_ms: u64,
+        call: &mut CallOf<R, V>,
+        agenda: &mut Agenda,
+    ) -> bool {
+        let is_kept = self.late.is_some();
+        if self.event.inputs.legacy.operators.late_duplicates_pass || (!is_kept && state.get(slot).is_none()) {
+            return false;
+        }
+        call.select(state.key(slot));
+        let of_key = state.get_mut(slot).get_or_insert_with(OfKey::default);
+        let repeats = self.rules.repeats(&mut of_key.state, time_ms, is_kept, call);
+        if let Some(due_ms) = self.rules.due_ms(&of_key.state).filter(|due_ms| of_key.entered.add(*due_ms)) {
+            agenda.enter(due_ms, state.key(slot));
+        }
+        note_size(state, slot, call.paged());
+        repeats
+    }
+
     /// Returns the time for which a key needs another entry. Removes a state that is empty.
     fn next_entry_ms(&self, of_key: &mut Option<OfKey<R::State>>) -> Option<u64> {
         let known = of_key.as_mut()?;
@@ -153,7 +178,7 @@ impl<K: Key, V: Send + 'static, R: Rules<V>> EventRdd<K, V, R> {
     /// Takes the keys out of the buckets in which some are due, and enters them again.
     fn take_due(&self, state: &mut PartitionGuard<OfKey<R::State>>, pass: &mut Pass) -> Result<()> {
         for bucket in pass.agenda.take_buckets() {
-            let encoded = pass.take_keys(bucket)?;
+            let encoded = pass.take_keys(bucket, &self.event.inputs.legacy)?;
             let last_ms = Agenda::last_ms(bucket);
             for_each_due(state, &encoded, |state, key, slot| {
                 // Another entry has served the key already.
@@ -243,7 +268,7 @@ impl<K: Key, V: Send + 'static, R: Rules<V>> Compute<(u64, (K, R::Output))> for 
             behind_ms = late.watermark_ms.saturating_sub(late.time_ms).max(behind_ms);
             by_pacing += u64::from(matches!(pass.unpaced_ms, Some(ms) if !self.rules.is_late(None, late.time_ms, ms)));
         }
-        self.event.report_late(&pass, task, late.len() as u64, by_pacing, behind_ms)?;
+        self.event.report_late(&pass, task, late.len() as u64, by_pacing, behind_ms);
         if let Some(keep) = &self.late {
             keep(partition, late);
         }

@@ -120,7 +120,6 @@ impl<'g, T: Send + 'static> EventStream<'g, T> {
                 lates.split.set((memo, Arc::downgrade(&token))).err().map(|_| "they are split off already".to_owned())
             }
         };
-        self.lates.iter().for_each(|lates| graph.with_parts(|parts| parts.outlets.splits(&lates.operator, &token)));
         if let Some(problem) = problem {
             graph.fail(format!("split_late() of `{label}`: {problem}"));
         }

@@ -1,6 +1,6 @@
 //! The watermark of one source: how far event time has come, computed from the plans and from nothing else.
 
-use millpond_connector::rules::Rules;
+use millpond_connector::Legacy;
 use serde::{Deserialize, Serialize};
 
 use super::reading::{Reading, Surveyed};
@@ -57,15 +57,16 @@ impl Mark {
         in_silence: InSilence,
         reading: &Reading,
         batch_ms: u64,
+        legacy: &Legacy,
     ) -> Option<u64> {
-        let interval_ms = reading.interval_ms.filter(|_| !reading.is_unknown())?;
+        let interval_ms = reading.interval_ms?;
         (guards.surveyed_ms, guards.unsurveyed_ms) = match (reading.surveyed, guards.surveyed_ms.unwrap_or(0)) {
             (Surveyed::AsOf(new_ms), known_ms) if new_ms > known_ms => (Some(new_ms), 0),
             (Surveyed::AsOf(_), known_ms) => (Some(known_ms), guards.unsurveyed_ms + interval_ms),
             _ => (None, 0),
         };
         let was_idle = self.slowest(settings).is_none();
-        let wrong_ms = self.advance_partitions(guards, settings, reading, interval_ms);
+        let wrong_ms = self.advance_partitions(guards, settings, reading, interval_ms, legacy);
         let is_idle = self.slowest(settings).is_none();
         if was_idle && !is_idle && in_silence != InSilence::KeepsPace {
             // After a pause of all partitions, the first to return must not leave the others behind.
@@ -89,6 +90,7 @@ impl Mark {
         settings: Watermarks,
         reading: &Reading,
         interval_ms: u64,
+        legacy: &Legacy,
     ) -> Option<u64> {
         let (before, mut wrong_ms) = (std::mem::take(&mut self.partitions), None);
         let is_in_reach = guards.unsurveyed_ms <= UNSURVEYED_LIMIT_MS.max(interval_ms);
@@ -103,8 +105,8 @@ impl Mark {
             let silent_ms = (part.is_silent() && is_in_reach && counts).then_some(pause_ms);
             let neighbours = guards.neighbours.entry(name.clone()).or_default();
             let newest_ms = match silent_ms {
-                _ if Rules::of_batch() < Rules::Second => part.times.newest_ms,
-                Some(silent_ms) => neighbours.settle(settings, known_ms.unwrap_or(0), silent_ms),
+                _ if legacy.operators.neighbours_are_ignored => part.times.newest_ms,
+                Some(silent_ms) => neighbours.settle(settings, known_ms.unwrap_or(0), silent_ms, legacy),
                 None => {
                     let verdict = neighbours.judge(
                         settings,
@@ -112,6 +114,8 @@ impl Mark {
                         known_ms.unwrap_or(0),
                         pause_ms + interval_ms,
                         part.has_more,
+                        // The files of a listing come in any order, and all are read before their times count.
+                        name.is_empty() && matches!(reading.surveyed, Surveyed::AsOf(_)),
                     );
                     wrong_ms = wrong_ms.max(verdict.wrong_ms);
                     verdict.newest_ms
@@ -158,12 +162,16 @@ mod tests {
 
     /// Runs batches of a second. Returns the watermark after each one, in seconds.
     fn watermarks(settings: Watermarks, batches: &[&[(&str, Option<u64>, bool)]]) -> Vec<u64> {
+        replayed(&Legacy::default(), settings, batches)
+    }
+
+    fn replayed(legacy: &Legacy, settings: Watermarks, batches: &[&[(&str, Option<u64>, bool)]]) -> Vec<u64> {
         let (mut mark, mut guards) = (Mark::default(), OfSource::default());
         let after = |parts: &&[(&str, Option<u64>, bool)]| {
-            mark.advance(&mut guards, settings, settings.in_silence(), &reading(parts), 0);
+            mark.advance(&mut guards, settings, settings.in_silence(), &reading(parts), 0, legacy);
             // Missed batches say nothing.
             for _ in 0..100 {
-                mark.advance(&mut guards, settings, settings.in_silence(), &Reading::default(), 0);
+                mark.advance(&mut guards, settings, settings.in_silence(), &Reading::default(), 0, legacy);
             }
             mark.watermark_ms.map_or(0, |ms| ms / 1000)
         };
@@ -171,7 +179,7 @@ mod tests {
     }
 
     fn settings() -> Watermarks {
-        Watermarks::bounded_out_of_orderness(Duration::from_secs(5)).idle_after(Duration::from_secs(2))
+        Watermarks::bounded_out_of_orderness(Duration::from_secs(5)).idle_after(Duration::from_secs(2)).keep_pace()
     }
 
     #[test]
@@ -204,7 +212,7 @@ mod tests {
             [(Some(100), 0), (None, 0), (None, 1000), (None, 0), (None, 1000)].map(|(newest, interval_ms)| {
                 let mut reading = reading(&[("a", newest, true)]);
                 reading.interval_ms = Some(interval_ms);
-                mark.advance(&mut guards, settings, settings.in_silence(), &reading, 0);
+                mark.advance(&mut guards, settings, settings.in_silence(), &reading, 0, Legacy::none());
                 mark.slowest(settings).is_none()
             });
         assert_eq!(is_idle, [false, false, false, false, true]);
@@ -228,10 +236,12 @@ mod tests {
     }
 
     #[test]
-    fn et25_a_batch_of_an_older_release_trusts_a_wrong_clock() {
+    fn et25_a_wrong_clock_counts_only_in_a_replay_that_has_trusted_it() {
         let parts = [10, 11, 12, 13, 14, 15, 9000, 16].map(|seconds| ("a", Some(seconds), true));
         assert_eq!(watermarks(settings(), &[&parts]), [11]);
-        assert_eq!(Rules::First.apply(|| watermarks(settings(), &[&parts])).0, [8995]);
+        let mut legacy = Legacy::default();
+        legacy.operators.neighbours_are_ignored = true;
+        assert_eq!(replayed(&legacy, settings(), &[&parts]), [8995]);
     }
 
     #[test]
@@ -254,7 +264,9 @@ mod tests {
             }
         }
         let batches: &[&[_]] = &[&[("a", Some(70), false)], &[("a", None, true)]];
-        assert_eq!(Rules::Second.apply(|| watermarks(settings, batches)).0, [0, 0], "a replay stays as it was");
+        let mut legacy = Legacy::default();
+        legacy.operators.last_time_waits_for_idle = true;
+        assert_eq!(replayed(&legacy, settings, batches), [0, 0], "a replay stays as it was");
     }
 
     #[test]

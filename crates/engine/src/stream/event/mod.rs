@@ -5,6 +5,7 @@
 //!
 //! - `watermarks`: the settings; `reading`: what a batch says about an input
 //! - `mark`: how far a source has come, with `neighbours`, which finds wrong clocks, and `safeguards`, their state
+//! - `time_unit`: finds times that are not in milliseconds
 //! - `inputs`: the watermark of all inputs of an operator
 //! - `keyed`: what the following operators have in common, with `rules`, what each defines, `wiring`, `pass` and `agenda`
 //! - `window`: tumbling and sliding windows, with `panes`, their state, `session` and `calendar`
@@ -46,13 +47,14 @@ mod screened;
 mod session;
 pub(super) mod shuffle;
 mod table_join;
+mod time_unit;
 mod watermarks;
 mod window;
 mod wiring;
 mod with_state;
 
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::atomic::AtomicU64;
 
 #[cfg(feature = "calendar")]
 pub use calendar::Period;
@@ -61,6 +63,7 @@ pub use late::Late;
 pub use open_windows::{Revision, Timing};
 pub(crate) use reading::{InputPart, Reading, Surveyed};
 pub use revised::Revised;
+pub(super) use time_unit::TimeUnit;
 pub use watermarks::Watermarks;
 pub use window::{Window, Windowed};
 
@@ -86,8 +89,6 @@ pub struct EventStream<'g, T> {
     origins: Vec<Origin>,
     in_silence: Silences,
     trail: Trail,
-    /// An operator has taken the late records out, so the next one need not ask for them at the start.
-    is_punctual: bool,
     /// Set directly behind an operator that can find records late.
     lates: Option<Arc<Lates>>,
 }
@@ -97,8 +98,8 @@ pub struct EventStream<'g, T> {
 struct Trail {
     /// The last name that the program has given. Unlike that of a shuffle, it is the same with any number of tasks.
     name: Arc<str>,
-    /// Those since the last window, each with how many ms behind the watermark a later window still takes records.
-    slacks: Vec<(Arc<str>, Arc<AtomicU64>)>,
+    /// For each since the last window: how many ms behind the watermark a later window still takes records.
+    slacks: Vec<Arc<AtomicU64>>,
 }
 
 impl<'g, T: Send + 'static> DStream<'g, T> {
@@ -113,7 +114,7 @@ impl<'g, T: Send + 'static> DStream<'g, T> {
     /// # struct Bid { auction: u64, at_ms: u64 }
     /// # fn f(bids: DStream<'_, Bid>, place: &std::path::Path) {
     /// // The bids of each auction and minute, once the minute is over.
-    /// bids.event_time("bid-time", |bid| bid.at_ms, Watermarks::bounded_out_of_orderness(seconds(5)).stand_still())
+    /// bids.event_time("bid-time", |bid| bid.at_ms, Watermarks::bounded_out_of_orderness(seconds(5)))
     ///     .map(|bid| (bid.auction, 1_u64))
     ///     .tumbling(minutes(1))
     ///     .reduce("bids-per-minute", |a, b| a + b)
@@ -138,27 +139,26 @@ impl<'g, T: Send + 'static> DStream<'g, T> {
             let records = DStream::new(self.graph.clone(), self.label.clone(), self.as_upstream(), |run| {
                 Ok(Rdd::nothing(run.env.clone()))
             });
-            return EventStream { records, origins: Vec::new(), in_silence, trail, is_punctual: false, lates: None };
+            return EventStream { records, origins: Vec::new(), in_silence, trail, lates: None };
         };
-        if watermarks.in_batch(&name).paces_by_default() {
-            let detail = "if all input is silent, the watermark advances at the pace of the batches, so records after a pause can be late";
-            Doubts::here().at(name.clone()).note(Doubt::PACED_WATERMARK, 1, detail);
-        }
         self.graph.with_parts(|parts| parts.sources[source].survey_partitions());
+        let is_files = self.graph.with_parts(|parts| parts.sources[source].kind() == "files");
         let memo = self.graph.next_memo();
         let has_partitions = self.graph.tasks().is_some() && division != Division::Records;
         let reading = move |run: &BatchRun| {
             // After downtime, a batch can leave a source out. That must not look like a task without partitions.
             let input = &run.inputs[source];
             let is_unknown = run.is_missed || input.is::<Withheld>() || (has_partitions && input.is::<NoInput>());
-            let interval_ms = (!is_unknown).then_some(run.elapsed_ms);
             run.once(memo, || {
-                parts(run, source).map(|(parts, surveyed)| Arc::new(Reading::new(parts, interval_ms, surveyed)))
+                let ((parts, surveyed), legacy) = (parts(run, source)?, run.env.legacy());
+                let surveyed = if is_files && legacy.files.made_no_surveys { Surveyed::Never } else { surveyed };
+                let is_left_out = surveyed == Surveyed::LeftOut && !legacy.operators.unsurveyed_is_silent;
+                let interval_ms = (!is_unknown && !is_left_out).then_some(run.elapsed_ms);
+                Ok(Arc::new(Reading::new(parts, interval_ms, surveyed)))
             })
         };
         let (node, label, time_ms) = (self.node(), name.clone(), Arc::new(time_ms));
         let upstream = self.as_upstream().operator(name.clone());
-        let knows_unit = Arc::<AtomicBool>::default();
         let records = DStream::new(self.graph, name.clone(), upstream, move |run| {
             let rdd = TimedRdd {
                 parent: node.rdd(run)?,
@@ -166,14 +166,13 @@ impl<'g, T: Send + 'static> DStream<'g, T> {
                 reading: reading(run)?,
                 latest_ms: watermarks.latest_ms(run.env.batch.as_ms()),
                 label: label.clone(),
-                knows_unit: knows_unit.clone(),
             };
             Ok(Rdd::new(run.env.clone(), rdd))
         });
         let records = records.in_scope(self.scope);
         let kind = InputKind::Source { has_partitions };
         let origins = vec![Origin::new(name, kind, watermarks, Box::new(reading))];
-        EventStream { records, origins, in_silence, trail, is_punctual: false, lates: None }
+        EventStream { records, origins, in_silence, trail, lates: None }
     }
 }
 
@@ -185,17 +184,6 @@ struct TimedRdd<T, F> {
     /// Later times do not advance the watermark.
     latest_ms: u64,
     label: Arc<str>,
-    /// Some times have looked right, so others are wrong clocks, and no wrong unit.
-    knows_unit: Arc<AtomicBool>,
-}
-
-/// Returns the other unit in which a time would be recent. The clock of a test, near 1970, says nothing.
-pub(super) fn other_unit(time: u64, batch_ms: u64) -> Option<&'static str> {
-    const RECENT_MS: u64 = 20 * 365 * 86_400_000;
-    let units =
-        [("seconds", time.saturating_mul(1000)), ("microseconds", time / 1000), ("nanoseconds", time / 1_000_000)];
-    let is_recent = |time_ms: u64| time_ms.abs_diff(batch_ms) < RECENT_MS;
-    units.into_iter().find(|(_, ms)| is_recent(*ms) && !is_recent(time) && !is_recent(0)).map(|(unit, _)| unit)
 }
 
 impl<T: Send + 'static, F: Fn(&T) -> u64 + Send + Sync> Compute<(u64, T)> for TimedRdd<T, F> {
@@ -205,14 +193,16 @@ impl<T: Send + 'static, F: Fn(&T) -> u64 + Send + Sync> Compute<(u64, T)> for Ti
 
     fn compute(&self, partition: usize, task: &Task, out: &mut Out<'_, (u64, T)>) -> Result<()> {
         let (mut oldest_ms, mut times, mut ahead) = (u64::MAX, Times::default(), 0_u64);
-        let (batch_ms, mut records, mut unit) = (task.batch.as_ms(), 0, None);
+        let mut unit = TimeUnit::Unknown;
         self.parent.op.compute(partition, task, &mut |chunk| {
             task.enter_with(&self.label, chunk.len());
-            records += chunk.len() as u64;
             let timed = chunk.into_iter().map(|record| {
                 task.watch().pulse();
                 let time_ms = (self.time_ms)(&record).min(END_MS);
                 oldest_ms = oldest_ms.min(time_ms);
+                if unit != TimeUnit::Milliseconds {
+                    unit = unit.max(TimeUnit::of(time_ms, task.batch.as_ms()));
+                }
                 if time_ms <= self.latest_ms {
                     times.push(time_ms);
                 } else {
@@ -220,25 +210,14 @@ impl<T: Send + 'static, F: Fn(&T) -> u64 + Send + Sync> Compute<(u64, T)> for Ti
                 }
                 (time_ms, record)
             });
-            let timed = Vec::from_iter(timed);
-            let unknown = timed.iter().take_while(|_| !self.knows_unit.load(Ordering::Relaxed));
-            // Zero is the same in every unit.
-            for (time_ms, _) in unknown.filter(|(time_ms, _)| *time_ms > 0) {
-                unit = other_unit(*time_ms, batch_ms);
-                self.knows_unit.fetch_or(unit.is_none(), Ordering::Relaxed);
-            }
-            out(timed)
+            out(timed.collect())
         })?;
         times.oldest_ms = Some(oldest_ms).filter(|oldest_ms| *oldest_ms < u64::MAX);
+        times.unit = unit;
         self.reading.note(partition, times);
-        let doubts = Doubts::here().at(self.label.clone());
-        match unit.filter(|_| !self.knows_unit.load(Ordering::Relaxed)) {
-            Some(unit) => doubts.raise(Doubt::TIME_UNIT, records, format!("the times of event_time look like {unit}")),
-            None => {
-                let detail = "records are so far ahead of their batch that they do not advance the watermark";
-                doubts.raise(Doubt::WRONG_CLOCK, ahead, detail)
-            }
-        }
+        let detail = "records are so far ahead of their batch that they do not advance the watermark";
+        Doubts::here().at(self.label.clone()).note(Doubt::WRONG_CLOCK, ahead, detail);
+        Ok(())
     }
 }
 
@@ -252,7 +231,6 @@ impl<'g, T: Send + 'static> EventStream<'g, T> {
             origins: self.origins,
             in_silence: self.in_silence,
             trail: self.trail,
-            is_punctual: self.is_punctual,
             lates: None,
         }
     }
@@ -393,7 +371,6 @@ impl<'g, T: Send + 'static> EventStream<'g, T> {
             origins,
             in_silence,
             trail: Trail { slacks: [self.trail.slacks, other.trail.slacks].concat(), ..self.trail },
-            is_punctual: self.is_punctual && other.is_punctual,
             lates: None,
         }
     }
@@ -437,6 +414,18 @@ impl<'g, T: Send + 'static> EventStream<'g, T> {
         self.apply(|records| records.named(name, description))
     }
 
+    /// Says that each result is a fact of its own, like [`DStream::as_events`].
+    ///
+    /// ```
+    /// # use millpond::{event::EventStream, prelude::*};
+    /// # fn f(sales: EventStream<'_, (String, u64)>) {
+    /// let revisions = sales.tumbling(minutes(60)).early_results().reduce("sums", |a, b| a + b).as_events();
+    /// # }
+    /// ```
+    pub fn as_events(self) -> Self {
+        EventStream { records: self.records.as_events(), ..self }
+    }
+
     /// Returns the records without their times.
     ///
     /// ```
@@ -468,7 +457,6 @@ impl<T: Clone + Send + 'static> Clone for EventStream<'_, T> {
             origins: self.origins.clone(),
             in_silence: self.in_silence.clone(),
             trail: self.trail.clone(),
-            is_punctual: self.is_punctual,
             lates: None,
         }
     }

@@ -3,9 +3,10 @@
 //! A time is suspect if it is far above the median of the partition's last times. It is wrong if the records after it return to the
 //! median, and right if they follow it. Input that keeps to the bound never returns, so none of its times is taken for wrong.
 
-use millpond_connector::rules::Rules;
+use millpond_connector::Legacy;
 use serde::{Deserialize, Serialize};
 
+use super::time_unit::TimeUnit;
 use super::watermarks::{END_MS, InSilence, Watermarks};
 
 /// Maximum number of times at the end of a batch that are compared.
@@ -14,7 +15,7 @@ const TAIL: usize = 64;
 const KEPT: usize = 16;
 /// Minimum number of times for a comparison.
 const LEAST: usize = 6;
-/// Minimum number of usual times for doubts about a jump that nothing refutes. Fewer say little about the gaps of sparse input.
+/// Minimum number of usual times to distrust a jump that nothing refutes. Fewer say little about the gaps of sparse input.
 const HISTORY: usize = 8;
 /// Number of later records that it takes to refute a time within `at_most_ahead` of its neighbours.
 const WITNESSES: usize = 3;
@@ -27,6 +28,7 @@ const TRUSTS_ALL_MS: u64 = 100 * 365 * 86_400_000;
 #[derive(Clone, Debug, Default)]
 pub(super) struct Times {
     pub(super) oldest_ms: Option<u64>,
+    pub(super) unit: TimeUnit,
     /// Without times that are too far ahead of the batch, like the following fields.
     pub(super) newest_ms: Option<u64>,
     /// The newest time that a whole run of records has reached.
@@ -82,9 +84,20 @@ pub(super) struct Verdict {
 }
 
 impl Neighbours {
+    pub(super) fn has_times(&self) -> bool {
+        self.times.iter().any(|time_ms| *time_ms > 0)
+    }
+
     /// Returns the undecided time, once the partition has been silent for so long that no record will decide.
-    pub(super) fn settle(&mut self, settings: Watermarks, known_ms: u64, silent_ms: u64) -> Option<u64> {
-        let is_step = Rules::of_batch() >= Rules::Third && self.is_step(settings, self.undecided_ms?, known_ms);
+    pub(super) fn settle(
+        &mut self,
+        settings: Watermarks,
+        known_ms: u64,
+        silent_ms: u64,
+        legacy: &Legacy,
+    ) -> Option<u64> {
+        let is_step =
+            !legacy.operators.last_time_waits_for_idle && self.is_step(settings, self.undecided_ms?, known_ms);
         self.undecided_ms.take_if(|_| match settings.in_silence() {
             InSilence::KeepsPace => true,
             InSilence::StandsStill { grace_ms } => is_step || silent_ms >= grace_ms,
@@ -99,7 +112,8 @@ impl Neighbours {
             && self.wrong_ms <= Some(known_ms)
     }
 
-    /// Judges the times of a batch. The partition had reached `known_ms`, and was then silent for `pause_ms`.
+    /// Judges the times of a batch. The partition had reached `known_ms`, and was then silent for `pause_ms`. With
+    /// `trusts_runs`, a run of new times counts even if older ones follow it.
     pub(super) fn judge(
         &mut self,
         settings: Watermarks,
@@ -107,6 +121,7 @@ impl Neighbours {
         known_ms: u64,
         pause_ms: u64,
         has_more: bool,
+        trusts_runs: bool,
     ) -> Verdict {
         let trusted = Verdict { newest_ms: new.newest_ms, wrong_ms: None };
         let Some(top_ms) = new.newest_ms.filter(|_| settings.at_most_ahead_ms < TRUSTS_ALL_MS) else { return trusted };
@@ -126,7 +141,7 @@ impl Neighbours {
         let has_history = self.times.iter().filter(|time_ms| **time_ms <= usual_ms).count() >= HISTORY;
         let (mut verdict, mut step_ms, mut returned, mut followed) = (Verdict::default(), None, 0, 0);
         self.undecided_ms = None;
-        if top_ms <= usual_ms {
+        if top_ms <= usual_ms || (trusts_runs && new.sustained_ms > usual_ms) {
             verdict = trusted;
         } else if new.sustained_ms > usual_ms {
             self.undecided_ms = Some(top_ms);

@@ -36,8 +36,9 @@ impl<'g, K: Key, V: Value> EventStream<'g, (K, V)> {
 impl<'g, T: Send + 'static> EventStream<'g, T> {
     /// Drops a record if one with the same id and a time within `length`, before or after, was kept. The one that arrives first is kept.
     ///
-    /// A record that is older than the watermark is late, because its duplicate may be forgotten. The records that
-    /// [`split_late`](EventStream::split_late) returns are `(I, T)`.
+    /// An id is remembered until the watermark is `length` past its time, and until then its duplicates are dropped, however late
+    /// they are. Any other record that is older than the watermark is late. [`split_late`](EventStream::split_late) returns it as
+    /// `(I, T)`, and it then counts as kept.
     ///
     /// ```
     /// # use millpond::{event::EventStream, prelude::*};
@@ -106,6 +107,7 @@ struct Once {
 
 impl<V: Send + 'static> Rules<V> for Once {
     const KIND: &'static str = "event_time_duplicates";
+    const CHECKS_LATE: bool = true;
     /// The times of the records that were kept, ascending.
     type State = Vec<u64>;
     type First = u64;
@@ -128,13 +130,18 @@ impl<V: Send + 'static> Rules<V> for Once {
         Holds::Nothing
     }
 
-    fn add(&self, state: &mut Vec<u64>, time_ms: u64, value: V, call: &mut CallOf<Self, V>) {
+    fn repeats(&self, state: &mut Vec<u64>, time_ms: u64, is_kept: bool, call: &mut CallOf<Self, V>) -> bool {
         let mut kept = Timeline::new(state, &mut call.first);
-        if kept
-            .next(time_ms.saturating_sub(self.length_ms))
-            .is_none_or(|kept_ms| kept_ms.abs_diff(time_ms) > self.length_ms)
-        {
+        let nearest_ms = kept.next(time_ms.saturating_sub(self.length_ms));
+        let repeats = nearest_ms.is_some_and(|kept_ms| kept_ms.abs_diff(time_ms) <= self.length_ms);
+        if is_kept && !repeats {
             kept.add(time_ms);
+        }
+        repeats
+    }
+
+    fn add(&self, state: &mut Vec<u64>, time_ms: u64, value: V, call: &mut CallOf<Self, V>) {
+        if !Rules::<V>::repeats(self, state, time_ms, true, call) {
             call.out.push((time_ms, value));
         }
     }

@@ -4,10 +4,9 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
-use millpond_connector::controls;
 use millpond_connector::doubt::{Doubt, Doubts};
 use millpond_connector::error::Result;
-use millpond_connector::rules::Rules as Release;
+use millpond_connector::{Legacy, controls};
 use millpond_state::{Operator, PartitionGuard, Slot};
 
 use super::agenda::Agenda;
@@ -95,18 +94,11 @@ impl EventBatch {
     }
 
     /// Reports the watermark and the numbers of late records, which are up to `behind_ms` behind it.
-    pub(super) fn report_late(
-        &self,
-        pass: &Pass,
-        task: &Task,
-        late: u64,
-        late_by_pacing: u64,
-        behind_ms: u64,
-    ) -> Result<()> {
+    pub(super) fn report_late(&self, pass: &Pass, task: &Task, late: u64, late_by_pacing: u64, behind_ms: u64) {
         let operator = self.lates.operator.clone();
         if late > 0 && !self.lates.are_split() {
             let detail = self.inputs.describe_late(behind_ms, late_by_pacing);
-            Doubts::here().at(operator.clone()).raise(Doubt::LATE_RECORDS, late, detail)?;
+            Doubts::here().at(operator.clone()).note(Doubt::LATE_RECORDS, late, detail);
         }
         let held_back_by = if self.table_ms.is_some() && self.table_ms < pass.advanced.watermark_ms {
             Some("its table".into())
@@ -120,7 +112,6 @@ impl EventBatch {
             late,
             late_by_pacing,
         });
-        Ok(())
     }
 
     /// Reports to the operators after this one, and stores the watermark.
@@ -163,8 +154,8 @@ impl EventBatch {
         let holds = self.holds != Holds::Nothing;
         let watermark_ms = if holds { noted.watermark_ms } else { noted.watermark_ms.max(advanced.watermark_ms) };
         // What it holds has results even if no further record arrives.
-        let is_awaited =
-            !noted.waiting.is_empty() && if Release::of_batch() < Release::Third { self.has_tasks } else { holds };
+        let is_by_tasks = self.inputs.legacy.operators.waiting_keys_hold_by_tasks;
+        let is_awaited = !noted.waiting.is_empty() && if is_by_tasks { self.has_tasks } else { holds };
         let report = Report { watermark_ms, is_idle: advanced.report.is_idle && !is_awaited, ..advanced.report };
         // No record that waits for a table is older than that.
         match self.table_ms {
@@ -181,8 +172,8 @@ impl EventBatch {
 
 impl Pass {
     /// Takes the encoded keys out of a bucket.
-    pub(super) fn take_keys(&mut self, bucket: u64) -> Result<Vec<u8>> {
-        if Release::of_batch() < Release::Third {
+    pub(super) fn take_keys(&mut self, bucket: u64, legacy: &Legacy) -> Result<Vec<u8>> {
+        if legacy.operators.taken_buckets_are_forgotten {
             self.agenda.waiting.remove(&bucket);
         }
         self.ends.take(0, bucket)

@@ -4,10 +4,10 @@ use std::collections::BTreeMap;
 use std::sync::{Mutex, OnceLock, PoisonError};
 
 use millpond_connector::controls;
-use millpond_connector::rules::Rules;
 use serde::{Deserialize, Serialize};
 
 use super::neighbours::Times;
+use super::time_unit::TimeUnit;
 
 /// How far an input has come. The default, for one that has never reported, holds the watermark.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Serialize, Deserialize)]
@@ -74,7 +74,7 @@ impl Reading {
 
     /// Returns whether the batch says nothing about the source.
     pub(super) fn is_unknown(&self) -> bool {
-        self.interval_ms.is_none() || (self.surveyed == Surveyed::LeftOut && Rules::of_batch() >= Rules::Second)
+        self.interval_ms.is_none()
     }
 
     /// Returns whether the source has no partition in this batch.
@@ -100,6 +100,12 @@ impl Reading {
         if let Some(noted) = self.times.lock().unwrap_or_else(PoisonError::into_inner).get_mut(part) {
             *noted = times;
         }
+    }
+
+    /// Returns what the times in the batch look like.
+    pub(super) fn unit(&self) -> TimeUnit {
+        let times = self.times.lock().unwrap_or_else(PoisonError::into_inner);
+        times.iter().map(|times| times.unit).max().unwrap_or_default()
     }
 
     /// Returns the oldest time in the batch, and the partition that has it.

@@ -179,12 +179,12 @@ impl<'g, K: Key, V: Clone + Send + 'static> Revised<'g, K, V> {
     }
 
     fn compute<A: Value>(
-        mut self,
+        self,
         name: &str,
         add: impl Fn(Option<A>, u64, V) -> A + Send + Sync + 'static,
         merge: impl Fn(A, A) -> A + Send + Sync + 'static,
     ) -> EventStream<'g, ((K, Window), Revision<A>)> {
-        self.stream.allow_lateness(name, self.triggers.slack_ms());
+        self.stream.allow_lateness(self.triggers.slack_ms());
         let held_ms = self.triggers.lateness_ms;
         self.stream
             .keyed(name, Revising { triggers: self.triggers, add, merge, value: PhantomData }, held_ms)

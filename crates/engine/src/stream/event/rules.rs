@@ -36,6 +36,8 @@ pub(super) trait Rules<V>: Send + Sync + 'static {
     const SCREENS: bool = false;
     /// Whether an order drops the whole row of a key. Not if that has records of a table, or ones that only wait for their turn.
     const FORGETS_ROWS: bool = true;
+    /// Whether a late record passes [`repeats`](Self::repeats) first.
+    const CHECKS_LATE: bool = false;
     /// Gives a result to its dead letter.
     const SHOW: Show<Self::Output> = |_| None;
     type State: Value + Default;
@@ -79,6 +81,11 @@ pub(super) trait Rules<V>: Send + Sync + 'static {
     /// Returns whether a record came too late. `watermark_ms` is that before the batch.
     fn is_late(&self, _: Option<&Self::State>, time_ms: u64, watermark_ms: u64) -> bool {
         time_ms < watermark_ms
+    }
+
+    /// Returns whether a late record only repeats another one. If it does not and `is_kept`, later ones can repeat it.
+    fn repeats(&self, _: &mut Self::State, _time_ms: u64, _is_kept: bool, _: &mut CallOf<Self, V>) -> bool {
+        false
     }
 
     /// Returns the result of a record that the watermark passes in this batch, if it needs no change of the state. Otherwise returns the record.

@@ -57,6 +57,13 @@ pub(super) struct OfSource {
     pub(super) idle_ms: u64,
 }
 
+impl OfSource {
+    /// Returns whether an earlier batch has had a time that counts.
+    pub(super) fn has_times(&self) -> bool {
+        self.confirmed_ms > Some(0) || self.neighbours.values().any(Neighbours::has_times)
+    }
+}
+
 impl Safeguards {
     /// Advances over a batch. Returns whether idle inputs hold the watermark, because a pause of all inputs has just ended.
     pub(super) fn awaits_idle(&mut self, in_silence: InSilence, all_idle: bool, interval_ms: u64) -> bool {

@@ -148,7 +148,6 @@ impl<'g, T: Serialize + DeserializeOwned + Send + 'static> EventStream<'g, T> {
             origins,
             in_silence: self.in_silence,
             trail: self.trail,
-            is_punctual: self.is_punctual,
             lates: None,
         }
     }

@@ -5,13 +5,13 @@
 use std::sync::Arc;
 
 use millpond_connector::doubt::{Doubt, Doubts};
-use millpond_connector::error::Result;
+use millpond_connector::error::{Error, Result};
 use serde::{Deserialize, Serialize};
 
 use super::rules::{CallOf, Holds, Rules};
 use super::{EventStream, Side};
 use crate::rdd::{Key, Value};
-use crate::stream::as_table::{CompleteUntil, DROPS, History, Version};
+use crate::stream::as_table::{CompleteUntil, History, RowsForEvents, Version, count_unmatched};
 use crate::stream::outside::{Show, json};
 use crate::stream::scope::Scope;
 use crate::stream::state::{Part, Timeline};
@@ -21,8 +21,8 @@ use crate::stream::{BatchRun, MaterializedTable};
 const TIDY_MS: (u64, u64) = (1000, 600_000);
 
 impl<'g, K: Key, V: Value> EventStream<'g, (K, V)> {
-    /// Like [`left_join_table`](Self::left_join_table), but drops the records without a row. That is the doubt
-    /// [`UNMATCHED_RECORDS`](Doubt::UNMATCHED_RECORDS), which you can allow at the name of the table.
+    /// Like [`left_join_table`](Self::left_join_table), but drops the records without a row. The incident
+    /// `unmatched_records` counts them, at the name of the table.
     ///
     /// ```
     /// # use millpond::{MaterializedTable, prelude::*};
@@ -31,17 +31,14 @@ impl<'g, K: Key, V: Value> EventStream<'g, (K, V)> {
     /// let cents = sales.join_table(&prices.versioned(seconds(2))).map_values(|(pieces, price)| pieces * price);
     /// # }
     /// ```
-    pub fn join_table<R: Value>(self, table: &MaterializedTable<'g, K, R>) -> EventStream<'g, (K, (V, R))> {
-        let place = table.state_name().clone();
-        self.records.graph.with_parts(|parts| parts.outlets.drops(place.clone(), Doubt::UNMATCHED_RECORDS, DROPS));
+    pub fn join_table<R: Value>(self, table: &impl RowsForEvents<'g, K, R>) -> EventStream<'g, (K, (V, R))> {
+        let place = table.rows().0.state_name().clone();
         let matched = move |chunk: Vec<_>| {
             let (all, with_row) =
                 (chunk.len(), |(time_ms, (key, (value, row)))| Option::map(row, |row| (time_ms, (key, (value, row)))));
             let kept = Vec::from_iter(chunk.into_iter().filter_map(with_row));
-            Doubts::here()
-                .at(place.clone())
-                .raise(Doubt::UNMATCHED_RECORDS, (all - kept.len()) as u64, DROPS)
-                .map(|()| kept)
+            count_unmatched(&place, (all - kept.len()) as u64);
+            Ok::<_, Error>(kept)
         };
         self.left_join_table(table)
             .convert(|joined| joined.apply(|records| records.try_map_chunks(matched).in_scope(Scope::WholeKeys)))
@@ -53,7 +50,7 @@ impl<'g, K: Key, V: Value> EventStream<'g, (K, V)> {
     /// The join stores the versions and the records that wait, as `STREAM.TABLE` after the last name in this stream. A record that is
     /// older than the watermark is late. Those of [`split_late`](Self::split_late) are `(K, V)`.
     ///
-    /// A table without versions gives its newest row, which is the doubt [`TABLE_WITHOUT_TIME`](Doubt::TABLE_WITHOUT_TIME).
+    /// With [`latest`](MaterializedTable::latest), each record gets the newest row instead. That join stores nothing.
     ///
     /// ```
     /// # use millpond::{MaterializedTable, prelude::*};
@@ -64,9 +61,11 @@ impl<'g, K: Key, V: Value> EventStream<'g, (K, V)> {
     /// ```
     pub fn left_join_table<R: Value>(
         self,
-        table: &MaterializedTable<'g, K, R>,
+        table: &impl RowsForEvents<'g, K, R>,
     ) -> EventStream<'g, (K, (V, Option<R>))> {
-        let Some(History { versions, complete_until, is_ordered }) = table.history(&self.records) else {
+        let (table, is_by_time) = table.rows();
+        let history = if is_by_time { table.history(&self.records) } else { None };
+        let Some(History { versions, complete_until, is_ordered }) = history else {
             return self.with_newest_rows(table);
         };
         let (graph, name) = (self.records.graph(), format!("{}.{}", self.trail.name, table.state_name()));
@@ -84,12 +83,6 @@ impl<'g, K: Key, V: Value> EventStream<'g, (K, V)> {
     }
 
     fn with_newest_rows<R: Value>(self, table: &MaterializedTable<'g, K, R>) -> EventStream<'g, (K, (V, Option<R>))> {
-        let detail = format!(
-            "the records of `{}` get the newest rows of `{}`, and not those of their times",
-            self.trail.name,
-            table.state_name()
-        );
-        Doubts::here().at(table.state_name().clone()).note(Doubt::TABLE_WITHOUT_TIME, 1, detail);
         self.apply(|records| {
             let scope = records.scope.clone();
             let joined =

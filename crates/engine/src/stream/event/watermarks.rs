@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use millpond_connector::doubt::{Doubt, Doubts};
+use millpond_connector::Legacy;
 
 /// How the watermark of a stream follows the times of its records.
 ///
@@ -13,7 +13,7 @@ use millpond_connector::doubt::{Doubt, Doubts};
 /// ```
 /// use millpond::{minutes, seconds, event::Watermarks};
 ///
-/// let phones = Watermarks::bounded_out_of_orderness(minutes(2)).idle_after(minutes(5)).stand_still();
+/// let phones = Watermarks::bounded_out_of_orderness(minutes(2)).idle_after(minutes(5));
 /// let sensors = Watermarks::ascending().keep_pace();
 /// let archive = Watermarks::bounded_out_of_orderness(seconds(5)).wait_for_idle();
 /// ```
@@ -42,8 +42,11 @@ pub(super) enum InSilence {
 pub(super) struct Silences(pub(super) Vec<(Arc<str>, Watermarks)>);
 
 impl Silences {
-    pub(super) fn in_batch(&self) -> InSilence {
-        self.0.iter().map(|(name, settings)| settings.in_batch(name).in_silence()).fold(InSilence::KeepsPace, Ord::max)
+    pub(super) fn in_batch(&self, legacy: &Legacy) -> InSilence {
+        self.0
+            .iter()
+            .map(|(name, settings)| settings.in_batch(name, legacy).in_silence())
+            .fold(InSilence::KeepsPace, Ord::max)
     }
 }
 
@@ -85,7 +88,7 @@ impl Watermarks {
     /// A partition in which nothing arrives for this long no longer holds the others back. Default: one minute.
     ///
     /// Only time counts in which the source knows that there was nothing, so neither downtime nor a backlog makes a partition idle.
-    /// Choose what happens if all partitions are idle: [`stand_still`](Self::stand_still) or [`keep_pace`](Self::keep_pace).
+    /// While all partitions are idle, the watermark [stands still](Self::stand_still), unless you call [`keep_pace`](Self::keep_pace).
     ///
     /// ```
     /// use millpond::{event::Watermarks, seconds};
@@ -98,6 +101,7 @@ impl Watermarks {
 
     /// Stops the watermark while all partitions are idle, so a pause of the producers makes no record late. The last windows stay
     /// open until newer records arrive. When a partition returns, the others have [`idle_after`](Self::idle_after) to return too.
+    /// This is the default.
     ///
     /// ```
     /// use millpond::{event::Watermarks, seconds};
@@ -109,7 +113,7 @@ impl Watermarks {
     }
 
     /// Advances the watermark at the pace of the batches while all partitions are idle. The last windows close and timers fire, but
-    /// records that a producer sends after a pause can be late. This is the default before edition 2.
+    /// records that a producer sends after a pause can be late.
     ///
     /// ```
     /// use millpond::event::Watermarks;
@@ -151,21 +155,16 @@ impl Watermarks {
     }
 
     pub(super) fn in_silence(self) -> InSilence {
-        match self.stands_still {
-            Some(true) => InSilence::StandsStill { grace_ms: self.idle_after_ms.unwrap_or(0) },
-            _ => InSilence::KeepsPace,
+        match (self.stands_still, self.idle_after_ms) {
+            // A stream that is never idle leaves the choice to those that it meets.
+            (Some(false), _) | (None, None) => InSilence::KeepsPace,
+            (_, grace_ms) => InSilence::StandsStill { grace_ms: grace_ms.unwrap_or(0) },
         }
     }
 
-    /// Returns whether silence advances the watermark although the program has not asked for that.
-    pub(super) fn paces_by_default(self) -> bool {
-        self.stands_still.is_none() && self.idle_after_ms.is_some()
-    }
-
-    /// Returns the settings of the `event_time` with this name, with the default of the current batch's edition.
-    pub(super) fn in_batch(self, name: &Arc<str>) -> Self {
-        let is_safe = self.paces_by_default() && Doubts::here().at(name.clone()).prevents(Doubt::PACED_WATERMARK);
-        if is_safe { self.stand_still() } else { self }
+    /// Returns the settings that the `event_time` with this name has in a batch.
+    pub(super) fn in_batch(self, name: &str, legacy: &Legacy) -> Self {
+        if self.stands_still.is_none() && legacy.operators.paced_watermarks.has(name) { self.keep_pace() } else { self }
     }
 
     /// Describes the settings, for the fingerprint.

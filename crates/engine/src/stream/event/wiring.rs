@@ -4,7 +4,6 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock, PoisonError};
 
 use millpond_connector::codec;
-use millpond_connector::doubt::{Doubt, Doubts};
 use millpond_connector::error::{Error, Result};
 use millpond_state::Operator;
 
@@ -38,23 +37,10 @@ fn watermark_ms(noted: &Operator<Noted>) -> Result<u64> {
     Ok(highest_ms.unwrap_or(0))
 }
 
-fn keeps_lateness(operator: &Arc<str>) -> bool {
-    Doubts::here().at(operator.clone()).prevents(Doubt::CANCELLED_LATENESS)
-}
-
 impl<'g, K: Key, V: Send + 'static> EventStream<'g, (K, V)> {
-    /// Makes the operators before the window `name` take the records that are up to `slack_ms` behind the watermark.
-    pub(super) fn allow_lateness(&mut self, name: &str, slack_ms: u64) {
-        for (operator, slack) in self.trail.slacks.iter().filter(|_| slack_ms > 0) {
-            slack.fetch_max(slack_ms, Ordering::Relaxed);
-            if keeps_lateness(operator) {
-                self.is_punctual = false;
-            } else {
-                let detail =
-                    format!("`{operator}` drops all records behind the watermark, although `{name}` allows lateness");
-                Doubts::here().at(operator.clone()).note(Doubt::CANCELLED_LATENESS, 1, detail);
-            }
-        }
+    /// Makes the operators before a window take the records that are up to `slack_ms` behind the watermark.
+    pub(super) fn allow_lateness(&self, slack_ms: u64) {
+        self.trail.slacks.iter().for_each(|slack| _ = slack.fetch_max(slack_ms, Ordering::Relaxed));
     }
 
     /// Creates the stream of a named operator. Its results are at most `held_ms` older than the watermark.
@@ -114,9 +100,9 @@ impl<'g, K: Key, V: Send + 'static> EventStream<'g, (K, V)> {
         holds: Holds,
         combine: Option<Combine<(K, (u64, V))>>,
     ) -> (ByKey<'g, K, V>, Wiring, Downstream) {
-        let EventStream { records, origins, in_silence, trail, is_punctual, .. } = self;
+        let EventStream { records, origins, in_silence, trail, .. } = self;
         let mut downstream = Downstream { origins, in_silence, trail, scope: records.scope.clone(), lates };
-        let wiring = Wiring::attach(&records.graph, &mut downstream, holds, is_punctual);
+        let wiring = Wiring::attach(&records.graph, &mut downstream, holds);
         let keyed = records.map(|(time_ms, (key, value))| (key, (time_ms, value))).in_scope(downstream.scope.clone());
         if let Some(combine) = combine {
             let (node, noted, label) = (keyed.node(), wiring.noted.clone(), wiring.lates.operator.clone());
@@ -150,7 +136,7 @@ impl Downstream {
     fn stream<T: Send + 'static>(self, results: DStream<'_, (u64, T)>, held_ms: u64) -> EventStream<'_, T> {
         let Downstream { origins, in_silence, trail, scope, lates } = self;
         let (records, origins) = (results.in_scope(scope), held_back(origins, held_ms));
-        EventStream { records, origins, in_silence, trail, is_punctual: true, lates: Some(lates) }
+        EventStream { records, origins, in_silence, trail, lates: Some(lates) }
     }
 }
 
@@ -171,7 +157,7 @@ struct Wiring {
 
 impl Wiring {
     /// Adds the operator's tables to the graph, and the operator to the origins and the trail of `downstream`.
-    fn attach(graph: &Graph<'_>, downstream: &mut Downstream, holds: Holds, is_punctual: bool) -> Self {
+    fn attach(graph: &Graph<'_>, downstream: &mut Downstream, holds: Holds) -> Self {
         let Downstream { origins, in_silence, trail, scope, lates } = downstream;
         let name = &*lates.operator;
         let (ends, noted) = add_tables(graph, name);
@@ -179,11 +165,6 @@ impl Wiring {
         let floors = Floors::new(name, &noted, names.collect());
         graph.add_operator(floors.clone());
         let inputs = Inputs::register(graph, name, origins.clone(), in_silence.clone());
-        if !is_punctual {
-            graph.with_parts(|parts| {
-                parts.outlets.drops(name.into(), Doubt::LATE_RECORDS, "it drops records that come too late")
-            });
-        }
         let has_tasks = graph.tasks().is_some();
         let progress = has_tasks.then(|| Progress::register(graph, name));
         let sources = origins.iter().filter(|origin| origin.is_source()).count();
@@ -201,18 +182,17 @@ impl Wiring {
             graph.accumulates(name);
             trail.slacks.clear();
         } else {
-            trail.slacks.push((name.into(), slack_ms.clone()));
+            trail.slacks.push(slack_ms.clone());
         }
         let stands_still = schedule(graph, name);
         Wiring { holds, inputs, progress, own, ends, noted, floors, lates: lates.clone(), slack_ms, stands_still }
     }
 
     fn batch(&self, run: &BatchRun, table_ms: Option<u64>) -> Result<EventBatch> {
-        let slack_ms =
-            Some(self.slack_ms.load(Ordering::Relaxed)).filter(|ms| *ms > 0 && keeps_lateness(&self.lates.operator));
+        let is_cancelled = run.env.legacy().operators.cancelled_lateness.has(&self.lates.operator);
         Ok(EventBatch {
             holds: self.holds,
-            slack_ms: slack_ms.unwrap_or(0),
+            slack_ms: if is_cancelled { 0 } else { self.slack_ms.load(Ordering::Relaxed) },
             table_ms,
             inputs: (self.inputs)(run)?,
             has_tasks: self.progress.is_some(),

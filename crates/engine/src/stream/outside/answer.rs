@@ -6,8 +6,8 @@ use std::collections::{HashMap, HashSet};
 use std::sync::Arc;
 
 use millpond_connector::codec::{Codec, Shaped};
-use millpond_connector::doubt::{Doubt, Doubts};
-use millpond_connector::error::Result;
+use millpond_connector::error::{Error, ErrorKind, Result};
+use millpond_connector::guard;
 use millpond_connector::sink::{Encode, Json};
 use millpond_connector::time::BatchTime;
 
@@ -108,12 +108,13 @@ impl<A: Value + Sync> DStream<'_, (String, A)> {
         // Answers expire in the same batches as their ids.
         let clock =
             move |run: &Arc<BatchRun>| if of_clock.of_batch(run)?.is_empty() { Ok(0) } else { of_clock.clock_ms(run) };
-        let keep = |time, id: &String, new: Option<Kept<A>>, state: &mut State<'_, Kept<A>>| {
+        let (inherited, own) = (both.graph.inherited(), name.clone());
+        let keep = move |time, id: &String, new: Option<Kept<A>>, state: &mut State<'_, Kept<A>>| {
             match (new, state.get()) {
                 (Some((_, Some(answer))), Some(&(until_ms, None))) => state.update((until_ms, Some(answer))),
-                (Some((_, Some(_))), _) => {
-                    Doubts::here().note(Doubt::STRAY_ANSWER, 1, "a record answers no open request")
-                }
+                (Some((_, Some(_))), Some(_)) if !inherited.of_batch().is_committed => guard::fail(stray_answer(&own)),
+                // The id can expire while its answer is on the way.
+                (Some((_, Some(_))), _) => {}
                 (request, _) => drop(recall(time, id, request.map(Some), state)),
             }
             None::<()>
@@ -182,9 +183,8 @@ impl<A: Value> Answers<A> {
         let mut first = HashMap::<_, _>::from_iter(records.into_iter().rev());
         let new = || ids.iter().filter(|(_, until_ms)| until_ms.is_some());
         let given = Vec::from_iter(new().filter_map(|(id, _)| first.remove_entry(id)));
-        if given.len() < count {
-            let detail = "a record answers no new request of its batch, or one that has an answer already";
-            Doubts::here().at(self.name.clone()).raise(Doubt::STRAY_ANSWER, (count - given.len()) as u64, detail)?;
+        if given.len() < count && !run.env.legacy().is_committed {
+            return Err(stray_answer(&self.name));
         }
         let mut given =
             HashMap::<_, _>::from_iter(if new().next().is_some() { self.log(run.env.batch, given)? } else { given });
@@ -227,6 +227,16 @@ impl<A: Value> Answers<A> {
         let entries = answers.iter().zip(ends.windows(2)).map(|((id, _), at)| (&[][..], &**id, &bytes[at[0]..at[1]]));
         Ok(write_entries(self.codec.shape().text(), &Vec::from_iter(entries)))
     }
+}
+
+/// Fails only the record that has caused the answer, so that dead letters and `skip` apply.
+fn stray_answer(name: &str) -> Error {
+    let problem =
+        format!("a record for `{name}` answers no new request of its batch, or one that has an answer already");
+    Error::new(
+        ErrorKind::Program,
+        format!("{problem}. Give each request at most one answer, and publish later results to a feed"),
+    )
 }
 
 /// Keeps a new answer, and returns that of the id.

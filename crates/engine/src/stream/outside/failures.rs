@@ -20,7 +20,7 @@ impl<'g> Graph<'g> {
     /// A timer, a timeout or a window that fails comes here in the same way, and so does all that an order leaves out.
     ///
     /// To find a record, the engine computes its batch about twenty more times. The context still stops if more than `at_most` records of
-    /// a batch fail; in edition 2, for each interval in which they have arrived. For frequent failures, use
+    /// a batch fail, for each interval in which they have arrived. For frequent failures, use
     /// [`split_malformed`](DStream::split_malformed) and [`split_errors`](DStream::split_errors).
     ///
     /// ```

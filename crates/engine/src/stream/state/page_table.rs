@@ -5,7 +5,6 @@ use std::sync::Arc;
 
 use millpond_connector::codec;
 use millpond_connector::error::{Error, Result};
-use millpond_connector::rules::Rules;
 use millpond_connector::time::BatchTime;
 use millpond_state::{StateStore, hash};
 
@@ -72,8 +71,7 @@ pub(crate) trait Trees: Send + Sync {
 
 impl<T: Item> Trees for PageTable<T> {
     fn clear(&self, partition: usize, batch: BatchTime, owner: &[u8]) -> Result<()> {
-        // Under the first rules, the table does not exist.
-        let Ok(mut pages) = self.lock(partition, batch) else { return Ok(()) };
+        let mut pages = self.lock(partition, batch)?;
         pages.select(owner);
         while pages.take_front().is_some() {}
         Ok(pages.rows.commit_task()?)
@@ -90,11 +88,6 @@ impl<T: Item> AnyOperator for PageTable<T> {
     }
 
     fn open(&self, store: &StateStore) -> Result<()> {
-        // Members of an older release may continue this state, and would refuse the table.
-        let is_new = || store.unopened_operators().iter().all(|stored| stored.name != self.name());
-        if self.is_overflow && Rules::of_batch() == Rules::First && is_new() {
-            return Ok(());
-        }
         let Some(types) = self.rows.stored_types().filter(|types| types.has_rescue()) else {
             return self.rows.open(store);
         };

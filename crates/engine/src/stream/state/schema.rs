@@ -55,7 +55,7 @@ impl<'g, T: Send + 'static> DStream<'g, T> {
     /// Replaces the states of the preceding operator that cannot be decoded. `rescue` gets the key and the stored bytes, and returns
     /// a new state, or `None` to remove the key. Every start reads all states while the program has this call.
     ///
-    /// A state that an older release reads as another value is not unreadable, and cannot be found.
+    /// A state that decodes to a wrong value is not unreadable, and cannot be found.
     ///
     /// ```
     /// # use millpond::prelude::*;

@@ -1,6 +1,6 @@
 //! The items of a key in the order of their times. The first ones are in the key's own row, and the others in [`Pages`].
 //!
-//! Most keys have few items, and never use pages. A row with fewer than [`LEAST`] items has none. A longer row of an older release
+//! Most keys have few items, and never use pages. A row with fewer than [`LEAST`] items has none. A longer row without pages
 //! moves into pages when it is first used.
 
 use super::pages::{Item, Pages};

@@ -21,7 +21,6 @@ use crate::stream::state::{ComputeOnce, Heritage, PartitionKeys, Salts, Stateful
 use crate::stream::{BatchOutputs, BatchRun, DStream, Node, Output};
 use millpond_connector::codec::KeyCodec;
 use millpond_connector::error::Result;
-use millpond_connector::rules::Rules;
 
 /// Computes the output of a kind of window from its panes.
 pub(super) trait Slide<T: Value>: Send + Sync + 'static {
@@ -340,7 +339,8 @@ impl<T: Value, W: Slide<T>> Compute<W::Output> for WindowRdd<T, W> {
             let previous_ms = panes.previous_end(&self.parent.env, self.slide_ms, self.slides)?;
             // Where the slides have moved, one window is longer or shorter than the others.
             let has_moved = previous_ms > 0 && !end_ms.saturating_sub(previous_ms).is_multiple_of(self.slide_ms);
-            let is_longer = has_moved && self.window_ms == self.slide_ms && Rules::of_batch() >= Rules::Third;
+            let is_longer =
+                has_moved && self.window_ms == self.slide_ms && !task.legacy.operators.moved_windows_keep_length;
             start_ms = if is_longer { previous_ms } else { start_ms.max(previous_ms) };
         }
         let times = Times { start_ms, end_ms, length_ms: self.window_ms };
