@@ -3,7 +3,9 @@
 import contextlib
 import functools
 import inspect
-import subprocess
+import itertools
+import json
+import lzma
 from unittest import mock
 
 import millpond as mp
@@ -11,13 +13,12 @@ import pytest
 from conftest import BUILT, ROOT, lines_in
 from millpond import _codec
 from millpond.testing import Pond
-from upgrade import connectors, shuffles
-from upgrade.archives import ENDINGS, FIXTURES, VARIANTS, build_clock, run, run_module
+from upgrade import connectors, service, shuffles, upserts
+from upgrade.archives import ENDINGS, FIXTURES, WITH_EDITION, build_clock, continued, run_module, unpack
 from upgrade.pipelines import INTERVAL, PIPELINES, ZERO_MS, describe, streams_of
 from upgrade.process import LAST_BATCH, time_ms
 from upgrade.values import VALUES, can_be_key, show
 
-ARCHIVES = sorted(FIXTURES.glob("*/*-*.tar.xz"))
 ADVICE = "Add a pipeline to upgrade/pipelines.py, commit, and run `scripts/fixtures HEAD python`"
 
 
@@ -39,37 +40,61 @@ def uninterrupted(name):
         return batches
 
 
-@pytest.mark.parametrize("archive", ARCHIVES, ids=lambda path: str(path.relative_to(FIXTURES)))
-def test_a_directory_of_a_release_continues_as_if_it_had_never_stopped(archive, clock, tmp_path):
-    assert_continues(archive, clock, tmp_path, "continued")
+def archives(pattern):
+    return pytest.mark.parametrize("archive", sorted(FIXTURES.glob(pattern)), ids=lambda path: str(path.relative_to(FIXTURES)))
 
 
-@pytest.mark.parametrize("archive", sorted(FIXTURES.glob("72b0c91/*-memory-killed.tar.xz")), ids=lambda path: path.name)
-def test_a_killed_directory_continues_with_the_edition_turned_on(archive, clock, tmp_path):
-    assert_continues(archive, clock, tmp_path, "edition")
+def released(name, folder=FIXTURES / "d796706"):
+    """Returns the lines of each batch by the writer of a set. The sets without such a file had the results of d796706."""
+    path = folder / f"{name}.json.xz"
+    return json.loads(lzma.decompress(path.read_bytes())) if path.exists() else released(name)
 
 
-def assert_continues(archive, clock, tmp_path, how):
-    name, backend, _ = archive.name.split("-")
-    subprocess.run(["tar", "-xf", archive, "-C", tmp_path], check=True)
-    run(clock, tmp_path, name, backend, how)
-    for batch, expected in enumerate(uninterrupted(name), 1):
-        parts = tmp_path.glob(f"out/batch-*{time_ms(batch)}/part-*")
-        assert sorted(line for part in parts for line in part.read_text("utf-8").splitlines()) == expected, f"batch {batch}"
+@archives("*/*-*.tar.xz")
+def test_a_directory_of_a_release_continues_with_the_results_of_that_release(archive, clock, tmp_path):
+    assert continued(archive, clock, tmp_path) == released(archive.name.split("-")[0], archive.parent)
 
 
-@pytest.mark.parametrize("archive", sorted(FIXTURES.glob("*/connectors.tar.xz")), ids=lambda path: path.parent.name)
+@archives("*/service.*.tar.xz")
+def test_answers_stay_and_a_sink_that_was_behind_catches_up(archive, clock, tmp_path):
+    _, place, ending, *_ = archive.name.split(".")
+    unpack(archive, tmp_path)
+    lengths = sorted(len(service.stored(sink, tmp_path)[1]) for sink in service.SINKS)
+    assert lengths == ([2, 3] if ending == "killed" else [3, 3])
+    # The program compares the answers.
+    run_module(clock, tmp_path, ["upgrade.service", place, "stopped", *"abcd"], 0)
+    assert [service.stored(sink, tmp_path)[1] for sink in service.SINKS] == [[1, 3, 6, 10]] * 2
+
+
+@archives("*/upserts.*.tar.xz")
+def test_upserts_stop_until_the_program_keeps_their_keys_and_columns(archive, clock, tmp_path, postgres):
+    def run(status, *steps):
+        log = run_module(clock, tmp_path, ["upgrade.upserts", postgres, "stopped", "3", *steps], status)
+        return log, *(upserts.psql(postgres, f"TABLE {table} ORDER BY 1") for table in ("totals", "profiles"))
+
+    unpack(archive, tmp_path)
+    upserts.psql(postgres, (tmp_path / "tables.sql").read_text())
+    if archive.parent.name.endswith(WITH_EDITION):
+        assert run(0, "patches")[1:] == (["paid|3"], ["0|1||", "1|1|2|3"])
+        return
+    for step, way_out in [("patches", "Status"), ("name", "patches")]:
+        log, *rows = run(1, step)
+        assert way_out in log.splitlines()[-1] and rows == [["PAID|2"], ["0|1||", "1|1|2|"]]
+    assert run(0, "name", "patches")[1:] == (["PAID|3"], ["0|1||", "1|1|2|3"])
+
+
+@archives("*/connectors.tar.xz")
 @pytest.mark.parametrize("ending", ENDINGS)
 def test_connectors_in_python_continue_from_the_positions_and_cursors_of_a_release(archive, ending, clock, tmp_path):
-    subprocess.run(["tar", "-xf", archive, "-C", tmp_path], check=True)
+    unpack(archive, tmp_path)
     assert len(connectors.stored(tmp_path / ending)[1]) in ((6, 7, 8) if ending == "killed" else (9,))
     run_module(clock, tmp_path / ending, ["upgrade.connectors", "4", "stopped"], 0)
     assert sorted(connectors.stored(tmp_path / ending)[1]) == connectors.expected(4)
 
 
-@pytest.mark.parametrize("archive", sorted(FIXTURES.glob("*/shuffles.tar.xz")), ids=lambda path: path.parent.name)
+@archives("*/shuffles.tar.xz")
 def test_values_in_the_shuffles_of_a_release_arrive_and_each_key_stays_in_its_task(archive, clock, tmp_path):
-    subprocess.run(["tar", "-xf", archive, "-C", tmp_path], check=True)
+    unpack(archive, tmp_path)
     with shuffles.broker_in(tmp_path, BUILT / "test_server") as brokers:
         for ending in ENDINGS:
             # The program compares the output of all three rounds.
@@ -78,7 +103,7 @@ def test_values_in_the_shuffles_of_a_release_arrive_and_each_key_stays_in_its_ta
 
 def replayed(name, clock, directory):
     """Returns the lines that the release has written, those that today's package adds for the same input, and its log."""
-    subprocess.run(["tar", "-xf", FIXTURES.parent / f"killed/fdf0251-{name}.tar.xz", "-C", directory], check=True)
+    unpack(FIXTURES.parent / f"killed/fdf0251-{name}.tar.xz", directory)
     (directory / "in/1").unlink()  # The unpacked copy would be a new file. The log has its content.
     before = lines_in(directory / "out")
     log = run_module(clock, directory, ["upgrade.replays", "continue", name], 0)
@@ -100,7 +125,7 @@ def test_a_batch_of_a_release_is_replayed_by_its_rules_and_the_next_one_is_corre
 
 
 def test_a_changed_function_still_stops_the_replay_of_a_release(clock, tmp_path):
-    subprocess.run(["tar", "-xf", FIXTURES.parent / "killed/fdf0251-corrected.tar.xz", "-C", tmp_path], check=True)
+    unpack(FIXTURES.parent / "killed/fdf0251-corrected.tar.xz", tmp_path)
     (tmp_path / "changed.py").write_text(
         "from upgrade import replays\nreplays.count = lambda *_: 0\nreplays.commit(2, 'corrected')"
     )
@@ -113,11 +138,16 @@ def test_a_replay_of_a_batch_that_has_published_an_excluded_field_continues_with
     assert "is no longer published" in log
 
 
-def test_the_uninterrupted_run_has_each_value_six_times_as_key_and_as_state():
+def test_the_results_of_a_release_have_each_value_six_times_as_key_and_as_state():
     # Both zeros are one key.
     keys = {f"0 key {show(value)} 6".replace("-0.0", "0.0") for value in VALUES if can_be_key(value)}
     states = {f"1 state {' '.join([show(value)] * 6)}" for value in VALUES}
-    assert (keys | states) - set(uninterrupted("values")[5]) == set()
+    assert (keys | states) - set(released("values")[5]) == set()
+
+
+def test_the_results_of_a_release_keep_equal_keys_apart():
+    counts = [line.rsplit(" ", 1)[1] for line in released("equal_keys")[5] if line.startswith("0 ")]
+    assert sorted(counts) == ["12)", "12)", "6)", "6)"]
 
 
 @pytest.mark.parametrize("name", PIPELINES)
@@ -131,10 +161,10 @@ def test_the_output_of_each_stream_would_show_that_its_state_is_lost(name):
 
 
 def test_every_pipeline_and_the_last_release_have_fixtures():
-    wanted = {f"{name}-{backend}-{ending}.tar.xz" for name in PIPELINES for backend, ending in VARIANTS}
-    assert {archive.name for archive in ARCHIVES} == wanted, "run `scripts/fixtures HEAD python`"
+    for name, ending in itertools.product(PIPELINES, ENDINGS):
+        assert any(FIXTURES.glob(f"*/{name}-*-{ending}.tar.xz")), "run `scripts/fixtures HEAD python`"
     release = (ROOT / "RELEASED").read_text()[:7]
-    for name in ("values-memory-killed", "connectors", "shuffles"):
+    for name in ("values-rocksdb-killed", "service.store.killed", "upserts.killed", "connectors", "shuffles"):
         assert (FIXTURES / release / f"{name}.tar.xz").exists(), f"run `scripts/fixtures {release} python`"
 
 

@@ -18,7 +18,7 @@ use crate::stored::committed;
 fn run(directory: &Path, life: u64, values: &[u64], ending: Ending) {
     let time = |batch: u64| BatchTime::from_ms((100 * life + batch) * 1000);
     let (clock, (pusher, source)) = (Arc::new(ManualClock::at_ms(time(0).as_ms())), channel::<u64>());
-    let builder = crate::edition::builder("answers", &[]).directory(directory.join("pond")).clock(clock.clone());
+    let builder = crate::api::builder("answers").directory(directory.join("pond")).clock(clock.clone());
     let builder =
         builder.state_backend(StateBackend::Memory).log_segment_bytes(1 << 20).checkpoint_interval(seconds(3));
     let calls =

@@ -19,7 +19,7 @@ const HOUR_MS: u64 = 3_600_000;
 fn run(directory: &Path, first: u64, batches: [Vec<u64>; 2], ending: Ending) {
     let time = |batch: u64| BatchTime::from_ms(1000 * HOUR_MS + (first + batch) * 1000);
     let (clock, (pusher, source)) = (Arc::new(ManualClock::at_ms(time(0).as_ms())), channel::<u64>());
-    let context = crate::edition::builder("calendar", &["time", "days"])
+    let context = crate::api::builder("calendar")
         .directory(directory.join("pond"))
         .state_backend(StateBackend::Memory)
         .clock(clock.clone())

@@ -198,7 +198,7 @@ impl Program {
 }
 
 pub(crate) fn builder() -> Builder {
-    crate::edition::builder("connectors", &["time", "waiting"]).graceful_stop_timeout(LIMIT)
+    crate::api::builder("connectors").graceful_stop_timeout(LIMIT)
 }
 
 /// Continues the fixture in the working directory up to a batch, without new input.

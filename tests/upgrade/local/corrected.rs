@@ -1,22 +1,22 @@
-//! What an upgrade must compute where today's rules correct a result. `scripts/fixtures` replaces this file for an older commit.
+//! What an upgrade must compute where this build corrects a result.
 
 use millpond::BatchTime;
-use millpond_connector::rules::Rules;
 use millpond_ml::{Labeled, Learner, Regression, conformance};
 
 use crate::operators::{labeled, weights};
 
-/// Returns the models of the `Regression` in one life without stored state, whose first `unmixed` batches have the second rules.
+/// Returns the models of the `Regression` in one life without stored state, whose first `unmixed` batches are learned in order.
 fn models(input: &[&str], unmixed: u64) -> Vec<(u64, String)> {
-    let learner = Regression::linear(2);
+    let learner = crate::api::unless_edition!(Regression::linear(2), keep_outliers);
     let mut model = Learner::<Labeled<[f64; 2]>>::initial(&learner).expect("valid settings");
     let mut lines = Vec::new();
     for (batch, words) in (1..).zip(input) {
         let numbers = words.split(' ').filter_map(|word| word[1..].parse().ok());
         let records = Vec::from_iter(numbers.map(|number| labeled((String::new(), number))));
-        let rules = if batch <= unmixed { Rules::Second } else { Rules::NEWEST };
         let time = BatchTime::from_ms(batch * 1000);
-        model = rules.apply(|| conformance::train(&learner, model, time, &[&records])).0.expect("it learns");
+        for part in records.chunks(if batch <= unmixed { 1 } else { usize::MAX }) {
+            model = conformance::train(&learner, model, time, &[part]).expect("it learns");
+        }
         lines.push((batch, weights(model.clone())));
     }
     lines

@@ -6,7 +6,7 @@ use std::collections::BTreeSet;
 use std::fs;
 use std::path::{Path, PathBuf};
 
-use millpond_upgrade::{Ending, commits, fixtures};
+use millpond_upgrade::{Ending, fixtures, sets};
 use regex::Regex;
 
 use crate::stored::entries;
@@ -148,7 +148,7 @@ fn every_stateful_operator_source_and_sink_has_a_killed_and_a_stopped_fixture() 
         assert!(required.contains(known), "the search no longer finds {known}, only {required:?}");
     }
     for ending in [Ending::Killed, Ending::Stopped] {
-        let lists: String = commits().iter().flat_map(|commit| covered(commit, ending)).map(|(_, list)| list).collect();
+        let lists: String = sets().iter().flat_map(|commit| covered(commit, ending)).map(|(_, list)| list).collect();
         let missing: Vec<_> = required.iter().filter(|name| !lists.lines().any(|line| line == *name)).collect();
         assert!(
             missing.is_empty(),
@@ -162,7 +162,7 @@ fn a_test_continues_every_fixture() {
     let files = ["tests/upgrade", "crates/sql/tests/sql/upgrade.rs", "crates/sql/tests/sql/view_upgrade.rs"]
         .map(|path| sources(&root().join(path)));
     let code: String = files.into_iter().flatten().map(|(_, text)| text).collect();
-    for commit in commits() {
+    for commit in sets() {
         for (name, _) in [Ending::Killed, Ending::Stopped].into_iter().flat_map(|ending| covered(&commit, ending)) {
             assert!(
                 code.contains(&format!("\"{name}\"")),
@@ -190,11 +190,11 @@ pub fn double(stream: DStream<'g, u8>) {
 #[test]
 fn the_last_release_has_a_set_of_fixtures() {
     let released = fs::read_to_string(root().join("RELEASED")).expect("the commit of the last release")[..7].to_owned();
-    assert!(commits().contains(&released), "the release has no fixtures; run `scripts/fixtures {released}`");
+    assert!(sets().contains(&released), "the release has no fixtures; run `scripts/fixtures {released}`");
     for ending in [Ending::Killed, Ending::Stopped] {
         let names = |commit| covered(commit, ending).into_iter().map(|(name, _)| name).collect::<BTreeSet<_>>();
         // These commits have whole sets, and no release removes a feature.
-        let missing = &(&names("fdf0251") | &names("72b0c91")) - &names(&released);
+        let missing = &(&names("72b0c91") | &names("d796706")) - &names(&released);
         assert!(missing.is_empty(), "the release lacks the {ending} {missing:?}; run `scripts/fixtures {released}`");
     }
 }

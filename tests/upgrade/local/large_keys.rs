@@ -46,8 +46,7 @@ fn windows<'g>(graph: &Graph<'g>, source: ChannelSource<Change>) -> DStream<'g, 
 
 fn joins<'g>(graph: &Graph<'g>, source: ChannelSource<Change>) -> DStream<'g, String> {
     let rows = graph.table("in", source);
-    let references = rows
-        .updates()
+    let references = crate::api::as_events(rows.updates())
         .flat_map(|(key, row)| row.filter(|row| *row == 10).map(|_| (key + 1, Some(2_u64))))
         .to_table("references");
     let foreign_key = |row: &u64| Some(*row as u8);

@@ -2,12 +2,14 @@
 //!
 //! - `operators`: a use of each stateful operator
 //! - `state`: their fixtures, by backend and kind of checkpoint
-//! - `corrected`: the results among them that later rules have changed
+//! - `corrected`: the results among them that a later release has changed
 //! - `labels`: features that wait for their timeout
 //! - `connectors`: the fixtures of local sources and sinks
 //! - `rescued`: windows that have dropped unreadable values
 //! - `tables`, `removals`: rows and states with their deletions
-//! - `rules`: replays of batches that were computed by older rules
+//! - `json`: replays of batches that had another parser and encoder
+//! - `silence`: windows that a paced watermark has closed, and two sinks at different batches
+//! - `existing`: files that the first start has skipped
 //! - `values`: the second codec, and blocks with shapes
 //! - `answers`: recorded answers, open calls and skipped records
 //! - `pushes`: ids, and gaps in sequence numbers
@@ -15,16 +17,18 @@
 //! - `calendar`: windows of the calendar, and the safeguards of watermarks
 //! - `stored`: reads a fixture's output and checkpoint
 //! - `coverage`: finds operators and connectors without a fixture
-//! - `newer`: the other direction, in which this build meets data of a later one
+//! - `newer`: this build refuses the data of a later one
 
 mod answers;
+#[path = "../api.rs"]
+mod api;
 mod calendar;
 mod connectors;
 mod corrected;
 mod coverage;
-#[path = "../edition.rs"]
-mod edition;
+mod existing;
 mod groups;
+mod json;
 mod labels;
 mod large_keys;
 mod newer;
@@ -32,8 +36,8 @@ mod operators;
 mod pushes;
 mod removals;
 mod rescued;
-mod rules;
 mod service;
+mod silence;
 mod state;
 mod stored;
 mod tables;

@@ -242,7 +242,10 @@ fn of_ml<'g>(name: &str, input: DStream<'g, Record>, deploy: &Deploy<Text>) -> R
             let detector = PageHinkley::new().min_records(3).threshold(35.0);
             text(input.detect_by_key(name, detector, |value| *value as f64).results())
         }
-        "Regression" => input.map(labeled).train(name, Regression::linear(2))?.changes().map(weights),
+        "Regression" => {
+            let learner = crate::api::unless_edition!(Regression::linear(2), keep_outliers);
+            input.map(labeled).train(name, learner)?.changes().map(weights)
+        }
         "SignificanceTest" => {
             let groups = input.map(|(_, value)| (value % 2 == 0, value as f64));
             let tests = groups.train(name, SignificanceTest::new().window_batches(5))?.changes();

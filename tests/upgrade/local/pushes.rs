@@ -14,7 +14,7 @@ use crate::stored::committed;
 
 fn start(directory: &Path, clock: Arc<ManualClock>) -> (Running, Pusher<u64>) {
     let (pusher, source) = channel();
-    let builder = crate::edition::builder("pushes", &[]).directory(directory.join("pond")).clock(clock);
+    let builder = crate::api::builder("pushes").directory(directory.join("pond")).clock(clock);
     let builder = builder.state_backend(StateBackend::Memory).log_segment_bytes(1 << 20).partitions(2);
     let context = builder.checkpoint_interval(seconds(2)).graceful_stop_timeout(LIMIT).open(|graph| {
         graph.source("in", source.id_retention(seconds(60))).sink("out", FileSink::text(directory.join("out")));

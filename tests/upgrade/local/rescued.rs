@@ -30,7 +30,7 @@ fn at_most<'de, const MOST: u64, D: Deserializer<'de>>(from: D) -> Result<u64, D
 /// Runs a batch with one payment, up to its checkpoint.
 fn pay<const MOST: u64>(directory: &Path, batch: u64, time_ms: u64, cents: u64, drops: bool) -> Running {
     let (clock, (pusher, source)) = (Arc::new(ManualClock::at_ms((batch - 1) * 1000)), channel::<(u64, u64)>());
-    let context = crate::edition::builder("rescued", &["time", "ordered"])
+    let context = crate::api::builder("rescued")
         .directory(directory.join("pond"))
         .state_backend(StateBackend::Memory)
         .clock(clock.clone())

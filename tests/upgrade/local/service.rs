@@ -15,7 +15,7 @@ use millpond_upgrade::{Child, Ending, Fixture, LIMIT, Scenario, kill_self};
 use crate::stored::committed;
 
 fn builder(directory: &Path) -> Builder {
-    let builder = crate::edition::builder("service", &[]).directory(directory.join("pond")).partitions(2);
+    let builder = crate::api::builder("service").directory(directory.join("pond")).partitions(2);
     builder.state_backend(StateBackend::Memory).log_segment_bytes(1 << 20).checkpoint_interval(minutes(60))
 }
 

@@ -117,12 +117,7 @@ fn time(batch: u64) -> BatchTime {
 
 /// Returns settings with which only the checkpoint interval causes checkpoints, however slow the machine is.
 fn builder(backend: StateBackend) -> Builder {
-    let timed = USES.iter().filter_map(|names| names[0].strip_prefix("event::"));
-    let timed = Vec::from_iter(timed.flat_map(|name| ["", ".time0", ".time1"].map(|end| format!("event.{name}{end}"))));
-    let builder = crate::edition::builder("operators", &Vec::from_iter(timed.iter().map(String::as_str)))
-        .state_backend(backend)
-        .partitions(2)
-        .threads(1);
+    let builder = crate::api::builder("operators").state_backend(backend).partitions(2).threads(1);
     builder.graceful_stop_timeout(LIMIT).log_segment_bytes(1 << 20).test_hooks(saving_after(LIMIT))
 }
 

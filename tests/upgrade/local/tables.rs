@@ -26,10 +26,7 @@ fn replaced<'g>(graph: &Graph<'g>, source: ChannelSource<Change>) -> DStream<'g,
 fn run(pipeline: Pipeline, directory: &Path, first: u64, changes: [Change; 3], ending: Ending) {
     let time = |batch: u64| BatchTime::from_ms((1000 + first + batch) * 1000);
     let (clock, (pusher, source)) = (Arc::new(ManualClock::at_ms(time(0).as_ms())), channel());
-    let builder =
-        crate::edition::builder("tables", &["a", "b", "c", "d", "group", "top", "distinct", "sums", "time.rows"])
-            .directory(directory.join("pond"))
-            .clock(clock.clone());
+    let builder = crate::api::builder("tables").directory(directory.join("pond")).clock(clock.clone());
     let builder =
         builder.state_backend(StateBackend::Memory).log_segment_bytes(1 << 20).checkpoint_interval(seconds(2));
     let context = builder.graceful_stop_timeout(LIMIT).open(|graph| {

@@ -30,7 +30,7 @@ type Wallet = HashMap<String, Decimal>;
 fn run(directory: &Path, ending: Ending, is_next_version: bool) {
     let time = |batch: u64| BatchTime::from_ms(batch * 1000);
     let (clock, (pusher, source)) = (Arc::new(ManualClock::at_ms(if is_next_version { 4000 } else { 0 })), channel());
-    let context = crate::edition::builder("values", &[])
+    let context = crate::api::builder("values")
         .directory(directory.join("pond"))
         .state_backend(StateBackend::Memory)
         .clock(clock.clone())

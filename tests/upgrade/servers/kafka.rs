@@ -38,12 +38,12 @@ const KAFKA: Scenario = Scenario {
 
 #[test]
 fn killed_pipelines_and_clusters_on_kafka_continue() {
-    KAFKA.test_once(Ending::Killed);
+    KAFKA.test_slow(Ending::Killed);
 }
 
 #[test]
 fn stopped_pipelines_and_clusters_on_kafka_continue() {
-    KAFKA.test_once(Ending::Stopped);
+    KAFKA.test_slow(Ending::Stopped);
 }
 
 const PIPELINES: [&str; 3] = ["ranges", "content", "through"];

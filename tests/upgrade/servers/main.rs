@@ -8,11 +8,11 @@
 //! - `kafka` with `cluster` and `rescaled`, `postgres` with `postgres_list`, `objects`, `receivers`, `schemas`: the scenarios
 //! - `newer`: tests of today's build that `scripts/fixtures` leaves out
 
+#[path = "../api.rs"]
+mod api;
 mod bucket;
 mod cluster;
 mod database;
-#[path = "../edition.rs"]
-mod edition;
 mod kafka;
 mod newer;
 mod objects;

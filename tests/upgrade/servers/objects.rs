@@ -24,12 +24,12 @@ const OBJECTS: Scenario = Scenario {
 
 #[test]
 fn a_killed_pipeline_on_objects_and_tables_continues() {
-    OBJECTS.test_once(Ending::Killed);
+    OBJECTS.test_slow(Ending::Killed);
 }
 
 #[test]
 fn a_stopped_pipeline_on_objects_and_tables_continues() {
-    OBJECTS.test_once(Ending::Stopped);
+    OBJECTS.test_slow(Ending::Stopped);
 }
 
 /// What the catalog held about the Iceberg table.

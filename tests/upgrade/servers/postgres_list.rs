@@ -8,7 +8,7 @@ use crate::program::Program;
 
 #[test]
 fn a_killed_pipeline_on_a_list_of_postgres_tables_continues() {
-    Scenario { name: "postgres-list", program: &program, ..POSTGRES }.test_once(Ending::Killed);
+    Scenario { name: "postgres-list", program: &program, ..POSTGRES }.test_slow(Ending::Killed);
 }
 
 fn program(child: &Child) {

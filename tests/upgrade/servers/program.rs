@@ -96,7 +96,7 @@ impl Program {
 
     /// Returns a builder whose only checkpoints are those of graceful stops.
     pub(crate) fn builder(&self) -> Builder {
-        crate::edition::builder(&self.name, &["keyed-time", "unkeyed-time", "windows", "totals"])
+        crate::api::builder(&self.name)
             .directory(&self.name)
             .clock(ShiftedClock::by_ms(self.shift_ms()))
             .batch_interval(milliseconds(250))

@@ -9,6 +9,7 @@ use std::{fs, thread};
 
 use millpond::prelude::*;
 use millpond::receivers::{FlumeSource, HttpSource, KinesisSource, MqttSource};
+use millpond::source::DataLoss;
 use millpond_chaos::{FlumeAgent, KinesisServer, MosquittoBroker, wait_until};
 use millpond_upgrade::{Child, Ending, Fixture, LIMIT, Scenario};
 use serde_json::{Value, json};
@@ -28,12 +29,12 @@ const RECEIVERS: Scenario = Scenario {
 
 #[test]
 fn killed_receivers_continue() {
-    RECEIVERS.test_once(Ending::Killed);
+    RECEIVERS.test_slow(Ending::Killed);
 }
 
 #[test]
 fn stopped_receivers_continue() {
-    RECEIVERS.test_once(Ending::Stopped);
+    RECEIVERS.test_slow(Ending::Stopped);
 }
 
 fn program(child: &Child) {
@@ -44,7 +45,9 @@ fn program(child: &Child) {
             // The default identity of these two is their address, whose port differs in each run.
             "http" => graph.source("in", HttpSource::get(server).utf8().identity("numbers")),
             "flume" => graph.source("in", FlumeSource::listen(server).utf8().identity("numbers")),
-            "mqtt" => graph.source("in", MqttSource::subscribe(server, "reader", ["numbers"]).utf8()),
+            // The fixture continues with a new broker.
+            "mqtt" => graph
+                .source("in", MqttSource::subscribe(server, "reader", ["numbers"]).on_data_loss(DataLoss::Skip).utf8()),
             _ => {
                 let stream = KinesisSource::stream("numbers");
                 graph.source(

@@ -11,8 +11,6 @@ use crate::program::{Phase, Program, ShiftedClock, sums, wait_for_stop};
 
 const OLD: &str = "narrow";
 pub(crate) const NEW: &str = "rescaled";
-/// The commits whose Kafka fixtures are older than this scenario.
-const WITHOUT: [&str; 2] = ["fdf0251", "31c36dd"];
 
 pub(crate) fn program(program: &Program) {
     let (name, tasks) = if program.phase == Phase::First { (OLD, 2) } else { (NEW, 3) };
@@ -51,7 +49,8 @@ pub(crate) fn write(fixture: &Fixture, broker: &KafkaBroker) {
 }
 
 pub(crate) fn resume(fixture: &Fixture, brokers: &str) {
-    if !WITHOUT.contains(&&*fixture.commit) {
+    // That release could not rescale.
+    if fixture.commit != "fdf0251" {
         run(fixture, brokers, |cluster| cluster.finish(|_| ()));
     }
 }

@@ -17,7 +17,7 @@ use crate::program::{Phase, Program, sums};
 #[test]
 fn a_replay_reads_the_schemas_in_its_plans() {
     Scenario { name: "schemas", covers: &["SchemaDecoder"], program: &program, write: &write, resume: &resume }
-        .test_once(Ending::Killed);
+        .test_slow(Ending::Killed);
 }
 
 fn program(child: &Child) {

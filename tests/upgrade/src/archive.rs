@@ -4,18 +4,18 @@ use std::fs;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
-/// Returns the folder that has one folder of fixtures per commit.
+/// Returns the folder that has one folder for each set of fixtures.
 pub fn fixtures() -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join("fixtures")
 }
 
-/// Returns the commits that have fixtures, sorted by name.
-pub fn commits() -> Vec<String> {
+/// Returns the names of the sets, sorted. Each begins with the commit that has written it.
+pub fn sets() -> Vec<String> {
     let entries = fs::read_dir(fixtures()).expect("the folder of fixtures").map(|entry| entry.expect("an entry"));
     let folders = entries.filter(|entry| entry.path().is_dir());
-    let mut commits: Vec<String> = folders.map(|entry| entry.file_name().to_string_lossy().into_owned()).collect();
-    commits.sort();
-    commits
+    let mut sets: Vec<String> = folders.map(|entry| entry.file_name().to_string_lossy().into_owned()).collect();
+    sets.sort();
+    sets
 }
 
 pub(crate) fn path(set: &Path, name: &str) -> PathBuf {

@@ -13,7 +13,7 @@ use crate::{Ending, LIMIT};
 /// Marks a child. It has the ending and the arguments, one per line.
 const CHILD: &str = "MILLPOND_UPGRADE_CHILD";
 
-/// Set for a child that has the edition.
+/// Set for a child whose fixture is in a set with the edition.
 pub(crate) const EDITION: &str = "MILLPOND_UPGRADE_EDITION";
 
 /// Exit status of a program that returned. It is not 0, with which a test program exits if it finds no test.

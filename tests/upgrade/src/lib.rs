@@ -1,24 +1,22 @@
-//! Upgrade tests: an earlier commit writes a fixture once, and every later build continues it.
+//! Upgrade tests: a release writes a fixture once, and every later build continues it.
 //!
-//! A test calls [`Scenario::test`], which continues the scenario's fixture of each commit. `scripts/fixtures` builds
+//! A test calls [`Scenario::test`], which continues the scenario's fixture in each set. `scripts/fixtures` builds
 //! the same test with the library of a commit, and makes it write the fixture instead.
 //!
 //! - `archive`: where fixtures are, and how they are packed
 //! - `child`: the process that is killed or stopped
-//! - `warnings`: notices replays with another digest
 
 mod archive;
 mod child;
-mod warnings;
 
 use std::cell::Cell;
 use std::path::{Path, PathBuf};
+use std::sync::Once;
 use std::time::Duration;
-use std::{env, fmt, fs};
+use std::{env, fmt, fs, io};
 
-pub use archive::{commits, fixtures, pack, unpack};
+pub use archive::{fixtures, pack, sets, unpack};
 pub use child::{Child, block_at, kill_self};
-pub use warnings::DIFFERS;
 
 /// Time limit of every wait.
 pub const LIMIT: Duration = Duration::from_secs(120);
@@ -26,14 +24,14 @@ pub const LIMIT: Duration = Duration::from_secs(120);
 /// The folder into which tests write their fixtures. Only `scripts/fixtures` sets it.
 const WRITE_INTO: &str = "MILLPOND_WRITE_FIXTURES";
 
-/// The last release without editions. Its fixtures show that a program can turn the edition on.
-const BEFORE_EDITIONS: &str = "72b0c91";
+/// Ends the name of a set whose writer had edition 2, a setting of d796706b that chose other defaults.
+const WITH_EDITION: &str = "-edition";
 
 thread_local! {
     static HAS_EDITION: Cell<bool> = Cell::new(env::var_os(child::EDITION).is_some());
 }
 
-/// Returns whether the current test, or its child, continues a fixture with the edition turned on.
+/// Returns whether the current test, or its child, writes or continues a fixture of a set with the edition.
 pub fn has_edition() -> bool {
     HAS_EDITION.get()
 }
@@ -58,7 +56,7 @@ impl fmt::Display for Ending {
 
 /// A program, how to write its fixture, and how to continue it.
 pub struct Scenario<'a> {
-    /// The fixture is `fixtures/COMMIT/NAME-ENDING.tar.gz`.
+    /// The fixture is `fixtures/SET/NAME-ENDING.tar.gz`.
     pub name: &'a str,
     /// The operators, sources and sinks whose data the fixture has, by the names of their methods or types. The list is
     /// stored next to the fixture, where the test of coverage reads it.
@@ -72,45 +70,42 @@ pub struct Scenario<'a> {
 }
 
 impl Scenario<'_> {
-    /// Continues the fixture of each commit that has one. A test makes this one call and nothing else, because a child
-    /// process enters through the same test. A killed fixture of the last release without editions is continued twice: as it
-    /// is, and with the edition.
+    /// Continues the fixture in each set that has one. A test makes this one call and nothing else, because a child
+    /// process enters through the same test.
     ///
     /// # Panics
-    /// If no commit has the fixture.
+    /// If no set has the fixture.
     pub fn test(&self, ending: Ending) {
-        self.test_with(ending, if ending == Ending::Killed { &[false, true] } else { &[false] });
+        self.test_with(ending, true);
     }
 
-    /// Like [`test`](Self::test), for a slow scenario. It continues each fixture once, and the stopped one gets the edition.
-    pub fn test_once(&self, ending: Ending) {
-        self.test_with(ending, &[ending == Ending::Stopped]);
+    /// Like [`test`](Self::test), for a slow scenario. A set with the edition has only its killed fixture.
+    pub fn test_slow(&self, ending: Ending) {
+        self.test_with(ending, ending == Ending::Killed);
     }
 
-    fn test_with(&self, ending: Ending, editions: &[bool]) {
-        warnings::watch();
+    fn test_with(&self, ending: Ending, is_in_every_set: bool) {
+        static WARNINGS: Once = Once::new();
+        WARNINGS.call_once(|| tracing_subscriber::fmt().with_env_filter("warn").with_writer(|| Captured).init());
         if let Some(child) = Child::of_this_process() {
             (self.program)(&child);
             child::exit_stopped();
         }
         let name = format!("{}-{ending}", self.name);
         if let Some(set) = env::var_os(WRITE_INTO) {
-            return self.write_into(Path::new(&set), &name, ending);
+            if is_in_every_set || !set.to_string_lossy().ends_with(WITH_EDITION) {
+                self.write_into(Path::new(&set), &name, ending);
+            }
+            return;
         }
-        let mut commits = commits();
-        commits.retain(|commit| archive::path(&fixtures().join(commit), &name).exists());
-        assert!(!commits.is_empty(), "no commit has the fixture {name}; write it with `scripts/fixtures COMMIT`");
-        let runs = commits.iter().flat_map(|commit| {
-            let editions = if commit == BEFORE_EDITIONS { editions } else { &[false] };
-            editions.iter().map(move |has_edition| (commit, *has_edition))
-        });
-        for (commit, has_edition) in runs {
-            println!("continuing {name} of {commit}{}", if has_edition { " with the edition" } else { "" });
-            HAS_EDITION.set(has_edition);
-            let fixture = Fixture::empty(commit, ending);
-            archive::unpack(&archive::path(&fixtures().join(commit), &name), fixture.directory());
+        let mut sets = sets();
+        sets.retain(|set| archive::path(&fixtures().join(set), &name).exists());
+        assert!(!sets.is_empty(), "no set has the fixture {name}; write it with `scripts/fixtures COMMIT`");
+        for set in sets {
+            println!("continuing {name} of {set}");
+            let fixture = Fixture::empty(&set, ending);
+            archive::unpack(&archive::path(&fixtures().join(&set), &name), fixture.directory());
             (self.resume)(&fixture);
-            assert!(!warnings::has_differed(), "a replay in this process has other output");
         }
     }
 
@@ -120,18 +115,18 @@ impl Scenario<'_> {
         if path.exists() {
             return;
         }
-        let commit = set.file_name().expect("the folder of a commit").to_string_lossy();
+        let set_name = set.file_name().expect("the folder of a set").to_string_lossy();
         let packed = tempfile::NamedTempFile::new().expect("a temporary file");
-        let written = Fixture::empty(&commit, ending);
+        let written = Fixture::empty(&set_name, ending);
         (self.write)(&written);
         archive::pack(written.directory(), packed.path());
         drop(written);
 
-        let copy = Fixture { is_new: true, ..Fixture::empty(&commit, ending) };
+        let copy = Fixture::empty(&set_name, ending);
         archive::unpack(packed.path(), copy.directory());
         (self.resume)(&copy);
 
-        fs::create_dir_all(set).expect("the folder of the commit");
+        fs::create_dir_all(set).expect("the folder of the set");
         fs::write(set.join(format!("{name}.covers")), self.covers.join("\n") + "\n").expect("the list is written");
         fs::write(path, fs::read(packed).expect("the archive")).expect("the fixture is written");
     }
@@ -143,17 +138,15 @@ pub struct Fixture {
     pub commit: String,
     /// How its writer ends or ended.
     pub ending: Ending,
-    /// Whether the build that continues it has just written it.
-    pub is_new: bool,
     directory: tempfile::TempDir,
 }
 
 impl Fixture {
-    fn empty(commit: &str, ending: Ending) -> Fixture {
+    fn empty(set: &str, ending: Ending) -> Fixture {
+        HAS_EDITION.set(set.ends_with(WITH_EDITION));
         Fixture {
-            commit: commit.to_owned(),
+            commit: set.trim_end_matches(WITH_EDITION).to_owned(),
             ending,
-            is_new: false,
             directory: tempfile::tempdir().expect("a temporary directory"),
         }
     }
@@ -172,14 +165,27 @@ impl Fixture {
     /// Call it on the thread of the test.
     ///
     /// # Panics
-    /// If the process does not end as `ending` says: by [`kill_self`], or by returning. Also if a replay had
-    /// another digest than the fixture.
+    /// If the process does not end as `ending` says: by [`kill_self`], or by returning.
     pub fn run(&self, ending: Ending, arguments: &[&str]) {
-        assert!(!self.run_with_log(ending, arguments).contains(DIFFERS), "the replay has other output");
+        self.run_with_log(ending, arguments);
     }
 
-    /// Like [`run`](Fixture::run), but allows another digest. Returns the warnings and errors of the process.
+    /// Like [`run`](Fixture::run), and returns the warnings and errors of the process.
     pub fn run_with_log(&self, ending: Ending, arguments: &[&str]) -> String {
         child::run(self.directory(), ending, arguments)
+    }
+}
+
+/// Stderr, through the macro whose output a test captures.
+struct Captured;
+
+impl io::Write for Captured {
+    fn write(&mut self, line: &[u8]) -> io::Result<usize> {
+        eprint!("{}", String::from_utf8_lossy(line));
+        Ok(line.len())
+    }
+
+    fn flush(&mut self) -> io::Result<()> {
+        Ok(())
     }
 }

@@ -1,9 +1,12 @@
-"""Writes the missing fixtures of a commit with the package that Python finds, each as `PIPELINE-BACKEND-ENDING.tar.xz`.
+"""Writes the missing fixtures of some sets with the package that Python finds.
 
-usage: python -m upgrade.archives COMMIT TEST_SERVER
+usage: python -m upgrade.archives TEST_SERVER FOLDER_OF_A_SET...
+
+A pipeline has the archives `PIPELINE-BACKEND-ENDING.tar.xz`, and `PIPELINE.json.xz` with the results of their writer.
 """
 
-import itertools
+import json
+import lzma
 import os
 import shutil
 import signal
@@ -13,15 +16,18 @@ import tempfile
 from functools import partial
 from pathlib import Path
 
+from upgrade import upserts
 from upgrade.pipelines import PIPELINES
-from upgrade.process import LIMIT_SECONDS
+from upgrade.process import LAST_BATCH, LIMIT_SECONDS, time_ms
 from upgrade.shuffles import broker_in
 
 HERE = Path(__file__).resolve().parent
 FIXTURES = HERE / "fixtures"
 ENDINGS = {"killed": -signal.SIGKILL, "stopped": 0}
 """Each with its exit status."""
-VARIANTS = list(itertools.product(["memory", "rocksdb"], ENDINGS))
+WITH_EDITION = "-edition"
+"""Ends the name of a set whose writer had edition 2, a setting of d796706b that chose other defaults."""
+PLACES = ("directory", "store")
 YEAR_NS = 365 * 86_400 * 10**9
 
 
@@ -66,22 +72,70 @@ def write_shuffles(test_server: Path, clock: Path, directory: Path) -> None:
             run_module(clock, directory, ["upgrade.shuffles", brokers, ending, "2"], status)
 
 
-def write(commit: str, test_server: str) -> None:
-    writers = {"-".join([name, *variant]): partial(write_pipeline, name, *variant) for name in PIPELINES for variant in VARIANTS}
-    writers |= {"connectors": write_connectors, "shuffles": partial(write_shuffles, Path(test_server))}
-    (FIXTURES / commit).mkdir(parents=True, exist_ok=True)
+def write_service(place: str, ending: str, clock: Path, directory: Path) -> None:
+    run_module(clock, directory, ["upgrade.service", place, "stopped", "a"], 0)
+    run_module(clock, directory, ["upgrade.service", place, ending, "b", "c"], ENDINGS[ending])
+    if place == "store":
+        shutil.rmtree(directory / "pond")
+
+
+def write_upserts(test_server: Path, ending: str, clock: Path, directory: Path) -> None:
+    with upserts.database(test_server) as connection:
+        upserts.psql(connection, upserts.TABLES)
+        run_module(clock, directory, ["upgrade.upserts", connection, "stopped", "1"], 0)
+        run_module(clock, directory, ["upgrade.upserts", connection, ending, "2"], ENDINGS[ending])
+        (directory / "tables.sql").write_text(upserts.dump(connection))
+
+
+def unpack(archive: Path, directory: Path) -> None:
+    subprocess.run(["tar", "-xf", archive, "-C", directory], check=True)
+
+
+def continued(archive: Path, clock: Path, directory: Path) -> list[list[str]]:
+    """Continues the archive of a pipeline, and returns the sorted lines of each batch."""
+    unpack(archive, directory)
+    run(clock, directory, *archive.name.split("-")[:2], "continued")
+    batches = (directory.glob(f"out/batch-*{time_ms(batch)}/part-*") for batch in range(1, LAST_BATCH + 1))
+    return [sorted(line for part in parts for line in part.read_text("utf-8").splitlines()) for parts in batches]
+
+
+def write_results(folder: Path, name: str) -> None:
+    results = []
+    for archive in folder.glob(f"{name}-*.tar.xz"):
+        with tempfile.TemporaryDirectory() as directory:
+            results.append(continued(archive, build_clock(Path(directory)), Path(directory)))
+    assert results[0] == results[1], f"the results of {name} depend on its ending"
+    (folder / f"{name}.json.xz").write_bytes(lzma.compress(json.dumps(results[0]).encode()))
+
+
+def write(test_server: Path, folder: Path) -> None:
+    has_edition = folder.name.endswith(WITH_EDITION)
+    os.environ["MILLPOND_UPGRADE_EDITION"] = "2" if has_edition else ""
+    variants = list(zip(["memory", "rocksdb"] if has_edition else ["rocksdb", "memory"], ENDINGS, strict=True))
+    writers = {"-".join([name, *variant]): partial(write_pipeline, name, *variant) for name in PIPELINES for variant in variants}
+    writers |= {f"service.{place}.{ending}": partial(write_service, place, ending) for place in PLACES for ending in ENDINGS}
+    writers |= {f"upserts.{ending}": partial(write_upserts, test_server, ending) for ending in ENDINGS}
+    writers |= {"connectors": write_connectors, "shuffles": partial(write_shuffles, test_server)}
+    folder.mkdir(parents=True, exist_ok=True)
     for name, writer in writers.items():
-        archive = FIXTURES / commit / f"{name}.tar.xz"
+        archive = folder / f"{name}.tar.xz"
         if archive.exists():
             continue
         with tempfile.TemporaryDirectory() as directory, tempfile.TemporaryDirectory() as aside:
             # So a new fixture is continued after a long downtime, just as an old one is.
             writer(build_clock(Path(aside), -YEAR_NS), Path(directory))
             neutral = ["--sort=name", "--owner=0", "--group=0", "--numeric-owner", "--mtime=2024-01-01T00:00Z"]
-            subprocess.run(["tar", "-cJf", archive.name, *neutral, "-C", directory, "."], cwd=aside, check=True)
+            # Every start deletes the open database, and RocksDB describes the machine in it.
+            command = ["tar", "-cJf", archive.name, *neutral, "--exclude=pond/live", "-C", directory, "."]
+            subprocess.run(command, cwd=aside, check=True)
             shutil.move(Path(aside, archive.name), archive)
         print(f"wrote {archive}")
+    # The edition changes no result of these pipelines.
+    for name in PIPELINES:
+        if not has_edition and not (folder / f"{name}.json.xz").exists():
+            write_results(folder, name)
 
 
 if __name__ == "__main__":
-    write(*sys.argv[1:])
+    for folder in sys.argv[2:]:
+        write(Path(sys.argv[1]), Path(folder))

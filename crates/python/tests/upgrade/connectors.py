@@ -13,6 +13,7 @@ from pathlib import Path
 
 import millpond as mp
 
+from upgrade import api
 from upgrade.process import IN_REAL_TIME, wait_for
 from upgrade.values import Point
 
@@ -61,7 +62,7 @@ def main(rounds: int, ending: str) -> None:
             Path("aside").replace(STORE)
             return True
 
-    app = mp.StreamingContext("connectors", directory="pond", **IN_REAL_TIME)
+    app = api.context("connectors", directory="pond", **IN_REAL_TIME)
     received = app.source("received", mp.ReceiverSource(receive, poll_interval=0.05))
     points = received.union(app.source("fetched", mp.PartitionedSource(Log)))
     points.fold_state("seen", [], lambda seen, point: [*seen, point]).sink("out", mp.TransactionalSink(Store))

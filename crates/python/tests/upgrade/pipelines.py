@@ -1,10 +1,12 @@
 """The pipelines of the fixtures, with their input. Each yields its results as streams."""
 
 import operator
+from datetime import datetime
 from decimal import Decimal
 
 import millpond as mp
 
+from upgrade import api
 from upgrade.structs import SALES, structs
 from upgrade.values import VALUES, Account, Color, Point, can_be_key, show
 
@@ -213,7 +215,14 @@ def values(records):
     yield keys.running_count("keys").map(lambda pair: f"key {show(pair[0])} {pair[1]}")
     states = records.key_by(show).fold_state("states", [], lambda seen, value: [*seen, value])
     yield states.map(lambda pair: f"state {' '.join(map(show, pair[1]))}")
-    yield records.window("window", 6 * INTERVAL, INTERVAL).transform(lambda seen: [len(seen), sorted(set(map(show, seen)))])
+    recent = records.window("window", 6 * INTERVAL, INTERVAL)
+    yield recent.transform(lambda seen: [len(seen), sorted(set(map(show, seen)))], **api.EVERY_BATCH)
+
+
+def equal_keys(records):
+    """The releases have kept these keys apart, and so must the operators that they have stored."""
+    yield records.running_count("counts").map(repr)
+    yield records.map(lambda key: (("in", key), 1)).fold_state("tuples", 0, operator.add).map(repr)
 
 
 # A number is also an event time in seconds. The 2 and the 4 are late, and the 900 closes all windows.
@@ -225,24 +234,19 @@ PAIRS = [
     [("b", 31), ("e", 29), ("a", 28)],
     [("d", 4), ("a", 33), ("b", 30), ("d", 27), ("z", 900)],
 ]
-PIPELINES = {"batch_time": (batch_time, PAIRS), "event_time": (event_time, PAIRS), "values": (values, [VALUES] * 6)}
+EQUAL_KEYS = [19, 19.0, 19.0, *map(datetime.fromisoformat, ["2024-01-01T12:00+00:00", *["2024-01-01T13:00+01:00"] * 2])]
+PIPELINES = {
+    **{
+        one.__name__: (one, PAIRS)
+        for one in [batch_time, event_time, calendar, long_lists, calls, changes, collections, groups, views]
+    },
+    "equal_keys": (equal_keys, [EQUAL_KEYS] * 6),
+    "structs": (structs, SALES),
+    # Only the stored row shows that the last record changes nothing.
+    "tables": (tables, [*PAIRS[:5], [("a", None), ("z", 1), ("c", 6)]]),
+    "values": (values, [VALUES] * 6),
+}
 """Each with the records of six batches."""
-if hasattr(mp.EventStream, "calendar"):  # Older packages write their fixtures with this module too.
-    PIPELINES["calendar"] = (calendar, PAIRS)
-PIPELINES["structs"] = (structs, SALES)
-PIPELINES["long_lists"] = (long_lists, PAIRS)
-if hasattr(mp, "Calls"):
-    PIPELINES["calls"] = (calls, PAIRS)
-if hasattr(mp, "Change"):
-    PIPELINES["changes"] = (changes, PAIRS)
-if hasattr(mp, "Map"):
-    PIPELINES["collections"] = (collections, PAIRS)
-if hasattr(mp.EventStream, "join_table"):
-    PIPELINES["groups"] = (groups, PAIRS)
-if hasattr(mp, "View"):
-    PIPELINES["views"] = (views, PAIRS)
-if hasattr(mp, "Table"):  # Only the stored row shows that the last record changes nothing.
-    PIPELINES["tables"] = (tables, [*PAIRS[:5], [("a", None), ("z", 1), ("c", 6)]])
 
 
 def streams_of(app, name, records):

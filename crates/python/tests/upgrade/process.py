@@ -1,6 +1,6 @@
 """Runs a pipeline in the working directory, with a real channel and a real file sink.
 
-usage: python -m upgrade.process PIPELINE BACKEND killed|stopped|continued|edition
+usage: python -m upgrade.process PIPELINE BACKEND killed|stopped|continued
 
 An application reads the system's clock once, at its start. To reach another batch, this program shifts the clock that it sees and
 starts the application again.
@@ -16,6 +16,7 @@ from collections.abc import Callable
 
 import millpond as mp
 
+from upgrade import api
 from upgrade.pipelines import INTERVAL, PIPELINES, ZERO_MS, describe
 
 LIMIT_SECONDS = 300
@@ -30,16 +31,6 @@ IN_REAL_TIME = {
     "state_backend": "memory",
 }
 """The settings of the programs that do not shift their clock."""
-ALLOWED = {
-    "calendar": {"late_records": "days", "time_unit": "time"},
-    "collections": {"late_records": "group best different early"},
-    "event_time": {
-        "late_records": "sliding session join_between left_join_between in_time_order drop_duplicates_within map_with_state"
-    },
-    "long_lists": {"late_records": "order join"},
-    "values": {"skipped_empty_batches": "window"},
-}
-"""The doubts that each pipeline allows when it continues with the edition, and their places."""
 
 
 def wait_for(running: mp.Running, condition: Callable[[], bool]) -> None:
@@ -57,11 +48,7 @@ def main(name, backend, ending):
     def start_after(batch, *on_batch):
         ctypes.c_int64.in_dll(ctypes.CDLL(None), "shift_ns").value += (time_ms(batch) + 1000) * 10**6 - time.time_ns()
         settings = {"partitions": 2, "threads": 2, "log_segment_bytes": 1 << 16, "checkpoint_interval": 100 * INTERVAL}
-        settings |= {"edition": 2} if ending == "edition" else {}
-        app = mp.StreamingContext(name, directory="pond", batch_interval=INTERVAL, state_backend=backend, **settings)
-        for doubt, places in ALLOWED.get(name, {}).items() if ending == "edition" else ():
-            for place in places.split():
-                app.allow(doubt, place)
+        app = api.context(name, directory="pond", batch_interval=INTERVAL, state_backend=backend, **settings)
         describe(app, name, channel, *on_batch)
         running = app.start()
         if batch > 0 and not on_batch:
@@ -72,7 +59,7 @@ def main(name, backend, ending):
         for number, record in enumerate(batches[batch - 1]):
             channel.push_blocking(record, once=("producer", batch * 1000 + number))
 
-    if ending in ("continued", "edition"):
+    if ending == "continued":
         with start_after(5):
             push(5)  # The directory knows these records, so they are dropped.
             push(6)

@@ -18,6 +18,7 @@ import millpond as mp
 from confluent_kafka import OFFSET_BEGINNING, Consumer, Producer, TopicPartition
 from confluent_kafka.admin import AdminClient, NewTopic
 
+from upgrade import api
 from upgrade.process import IN_REAL_TIME, LIMIT_SECONDS, wait_for
 from upgrade.values import VALUES, can_be_key, show
 
@@ -66,7 +67,7 @@ def main(brokers: str, ending: str, number: int) -> None:
 
     tasks = range(1, 2) if number == 2 else range(2)
     cluster = mp.Cluster(brokers, checkpoints=os.path.abspath(f"{name}-checkpoints"), tasks=2, only=tasks)
-    app = mp.StreamingContext(name, directory=name, cluster=cluster, **IN_REAL_TIME)
+    app = api.context(name, directory=name, cluster=cluster, **IN_REAL_TIME)
     describe(app, brokers, name)
     running = app.start()
     # Two rounds in one batch would have only one count of each word.

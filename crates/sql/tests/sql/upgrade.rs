@@ -1,7 +1,7 @@
 //! Continues the fixtures of a pipeline with SQL, and queries their checkpoints. `scripts/fixtures COMMIT sql` writes them.
 
-#[path = "../../../../tests/upgrade/edition.rs"]
-pub(crate) mod edition;
+#[path = "../../../../tests/upgrade/api.rs"]
+pub(crate) mod api;
 
 use std::fs;
 use std::path::Path;
@@ -23,7 +23,7 @@ const FRAGILE: &str =
 /// Runs two batches with the same orders, after the second `first`. A kill leaves only the first one in a checkpoint.
 fn run(directory: &Path, first: u64, ending: Ending) {
     let (clock, (pusher, source)) = (Arc::new(ManualClock::at_ms(first * 1000)), channel::<Order>());
-    let builder = edition::builder("sql", &[]).directory(directory.join("pond")).clock(clock.clone());
+    let builder = api::builder("sql").directory(directory.join("pond")).clock(clock.clone());
     let builder = builder.partitions(2).log_segment_bytes(1 << 20).checkpoint_interval(seconds(1));
     let context = builder.graceful_stop_timeout(LIMIT).open(|graph| {
         let input = graph.source("in", source);
@@ -82,4 +82,10 @@ fn a_pipeline_with_sql_continues_after_a_kill() {
 #[test]
 fn a_pipeline_with_sql_continues_after_a_stop() {
     SQL.test(Ending::Stopped);
+}
+
+pub(crate) mod edition {
+    pub(crate) fn builder(application: &str, _: &[&str]) -> millpond::Builder {
+        super::api::builder(application)
+    }
 }
