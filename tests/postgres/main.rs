@@ -2,14 +2,12 @@
 
 mod altered;
 mod broken_servers;
-mod doubts;
-#[path = "../doubts/harness.rs"]
-mod harness;
 mod refusals;
 mod rows;
 mod targets;
 mod tls;
 mod transactions;
+mod upserts;
 mod values;
 
 use std::time::Duration;

@@ -69,7 +69,7 @@ fn a_record_that_does_not_fit_stops_the_pipeline_and_leaves_nothing() {
     refused(
         "other",
         "x",
-        &["cannot write to table other", "invalid input syntax for type integer: \"fine\"", "line 1, column word"],
+        &["cannot write to table other", "invalid input syntax for type integer", "column `word`", "SQLSTATE 22P02"],
     );
     refused("more", "x", &["null value in column \"must\"", "violates not-null constraint"]);
     refused("few", "taken", &["violates"]);
@@ -85,7 +85,29 @@ fn a_deferred_constraint_is_checked_before_the_commit() {
         "CREATE TABLE words (word text PRIMARY KEY); CREATE TABLE counts (word text REFERENCES words DEFERRABLE INITIALLY DEFERRED, \
          total bigint)",
     );
-    let kind = refused(database.sink("counts"), "x", &["is not present in table \"words\""]);
+    let kind = refused(database.sink("counts"), "x", &["violates foreign key constraint \"counts_word_fkey\""]);
     assert_eq!(kind, ErrorKind::Program);
     assert_eq!(database.query("SELECT count(*) FROM counts"), "0\n");
+}
+
+#[test]
+fn an_error_names_its_place_and_quotes_no_value() {
+    let raising = "word text, total int); CREATE FUNCTION f() RETURNS trigger LANGUAGE plpgsql AS $$ BEGIN RAISE 'bad %', NEW USING \
+                   ERRCODE = '23514'; END $$; CREATE TRIGGER f BEFORE INSERT ON t FOR EACH ROW EXECUTE FUNCTION f(";
+    let database = Database::with("SELECT");
+    for (columns, word, expected) in [
+        ("word text, total int, more int NOT NULL", "4111", "column \"more\" of relation \"t\""),
+        ("word text UNIQUE, total int", "4111", "constraint \"t_word_key\" (SQLSTATE 23505)"),
+        ("word text CHECK (word = ''), total int", "4111", "constraint \"t_word_check\""),
+        ("word smallint, total int", "41114111", "out of range for type smallint, column `word`"),
+        ("word int, total int", "a\" 4111 \"b", "invalid input syntax for type integer, column `word`"),
+        ("word jsonb, total int", "{\"card\": 4111", "type json, column `word`"),
+        ("word date, total int", "4111-13-45", "out of range, column `word`"),
+        (raising, "4111", "a trigger or a function has refused a row (SQLSTATE 23514)"),
+    ] {
+        database.query(&format!("DROP TABLE IF EXISTS t, millpond_cursors; CREATE TABLE t ({columns})"));
+        let error = write(database.sink("t"), vec![Count { word: word.into(), total: 1 }; 2]).unwrap_err().to_string();
+        let from_sink = error.split_once("cannot write to table t").expect(&error).1;
+        assert!(from_sink.contains(expected) && !from_sink.contains("4111"), "{error}");
+    }
 }

@@ -10,41 +10,32 @@ use millpond::postgres::{PostgresSink, Rows};
 use millpond::sink::{Cursor, Encode, Records, Sink, SinkStart};
 use millpond::{BatchTime, Datum};
 use millpond_connector::codec::Codec;
-use millpond_connector::doubt::{Doubts, Edition};
-use millpond_connector::rules::Rules;
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 
 use crate::Database;
 
-fn encoded<T: Serialize>(rows: &[T]) -> Records {
+pub(crate) fn encoded<T: Serialize>(rows: &[T]) -> Records {
     let mut records = Records::new();
     rows.iter().for_each(|row| Rows.encode(row, &mut records).unwrap());
     records
 }
 
 impl Database {
-    fn create(&self, columns: &str) -> PostgresSink {
-        self.query(&format!("DROP TABLE IF EXISTS t; CREATE TABLE t ({columns})"));
+    pub(crate) fn create(&self, columns: &str) -> PostgresSink {
+        self.query(&format!("DROP TABLE IF EXISTS t, millpond_cursors; CREATE TABLE t ({columns})"));
         self.sink("t")
     }
 
     /// Commits a batch with a sink that has seen no other. Returns the rows of the table, or the error.
-    fn after(&self, mut sink: PostgresSink, records: Records) -> String {
-        let (deployment, run) = ([1; 16], [2; 16]);
-        let start = SinkStart {
-            name: "out".into(),
-            application: "shop".into(),
-            deployment,
-            run,
-            epoch: 0,
-            remembered: Vec::new(),
-            directory: Default::default(),
-            shared: Default::default(),
-            buffer_bytes: 1 << 20,
-        };
-        sink.read_cursor(&start).unwrap();
-        let batch = BatchTime::from_ms(sink.fence(&start).unwrap().map_or(0, |cursor| cursor.batch.as_ms()) + 1000);
+    pub(crate) fn after(&self, sink: PostgresSink, records: Records) -> String {
+        self.after_start(&start("shop"), sink, records)
+    }
+
+    pub(crate) fn after_start(&self, start: &SinkStart, mut sink: PostgresSink, records: Records) -> String {
+        let SinkStart { deployment, run, .. } = *start;
+        sink.read_cursor(start).unwrap();
+        let batch = BatchTime::from_ms(sink.fence(start).unwrap().map_or(0, |cursor| cursor.batch.as_ms()) + 1000);
         sink.begin(batch, &[]).unwrap();
         sink.write(batch, records).unwrap();
         let outcome = sink
@@ -57,10 +48,18 @@ impl Database {
     }
 }
 
-/// Returns the rows, or the refusal of edition 2.
-fn in_edition(write: impl FnOnce() -> String) -> String {
-    let doubts = Doubts::new(Edition { number: 2, ..Edition::default() });
-    doubts.run(|| Ok(write())).unwrap_or_else(|error| error.to_string())
+pub(crate) fn start(application: &str) -> SinkStart {
+    SinkStart {
+        name: "out".into(),
+        application: application.into(),
+        deployment: [1; 16],
+        run: [2; 16],
+        epoch: 0,
+        remembered: Vec::new(),
+        directory: Default::default(),
+        shared: Default::default(),
+        buffer_bytes: 1 << 20,
+    }
 }
 
 fn datum(tokens: &[Token<'_>]) -> Datum {
@@ -86,7 +85,6 @@ fn a_value_is_written_for_the_type_of_its_column() {
     let floats = vec![vec![Some(f64::NAN), None], vec![Some(f64::NEG_INFINITY), Some(0.9372848283829921)]];
     let cases = [
         ("interval", field(datum(&timedelta)), "00:01:30"),
-        ("bigint", field(datum(&timedelta)), "90000000"),
         ("spans", field(timedeltas), r#"{NULL,"-1 days +23:59:59.999999"}"#),
         ("interval", field(90), "00:01:30"),
         ("span", field(TimeDelta::milliseconds(-1500)), "-00:00:01.5"),
@@ -153,13 +151,47 @@ fn wrapped_durations_numeric_dates_and_json_as_bytes_keep_their_meanings() {
         ("v date", field(20_260_102), "2026-01-02"),
         ("v date", field((2026, 1, 2)), "2026-01-02"),
         ("v date", field("2026-01-02T00:30:00+01:00[Europe/Berlin]"), "2026-01-02"),
-        ("v bytea", field(["\\"]), r"\x5b225c5c225d"),
         ("v bytea", field(json!({"\\": 1})), r"\x7b225c5c223a317d"),
         ("v bytea[]", field([json!({"\n": 1})]), r#"{"\\x7b225c6e223a317d"}"#),
         ("v bytea", field(r"\x41"), r"\x41"),
     ];
     let outcomes = cases.map(|(columns, records, right)| (database.after(database.create(columns), records), right));
     assert!(outcomes.iter().all(|(found, right)| found == right), "{outcomes:#?}");
+}
+
+#[test]
+fn a_column_rounds_and_converts_as_for_other_clients() {
+    #[derive(Serialize)]
+    #[serde(untagged)]
+    enum Setting {
+        Text(&'static str),
+    }
+    let database = Database::with(
+        "DO $$ BEGIN EXECUTE format('ALTER DATABASE %I SET timezone = %L', current_database(), 'Asia/Tokyo'); END $$",
+    );
+    let cases = [
+        ("timestamptz", field("2026-03-01T10:00:00.123456789Z"), "2026-03-01 19:00:00.123457+09"),
+        ("timestamptz", field("2026-03-01T10:00:00"), "2026-03-01 10:00:00+09"),
+        ("timestamp", field("2026-03-01T00:30:00.5+01:00[Europe/Berlin]"), "2026-02-28 23:30:00.5"),
+        (
+            "timestamp[]",
+            field(["2026-03-01 11:00 -0330", "2026-03-01T11:00:00Z"]),
+            r#"{"2026-03-01 14:30:00","2026-03-01 11:00:00"}"#,
+        ),
+        ("time", field("00:30:00+01"), "23:30:00"),
+        ("date", field("2026-03-01T23:00:00-05:00"), "2026-03-01"),
+        ("interval minute", field(Duration::from_millis(90_500)), "00:01:00"),
+        ("numeric(9, 2)", field(rust_decimal::Decimal::new(59_381, 4)), "5.94"),
+        ("real", field((1 << 24) + 1), "1.6777216e+07"),
+        ("\"char\"", field("ab"), "a"),
+        ("bytea", field(r"\\a"), r"\x5c61"),
+        ("jsonb[]", field(vec![vec![1, 2]]), "{{1,2}}"),
+        ("jsonb", field(vec![f64::NAN]), "[null]"),
+        ("jsonb", field(Setting::Text("[1]")), r#""[1]""#),
+    ];
+    for (column, records, stored) in cases {
+        assert_eq!(database.after(database.create(&format!("v {column}")), records), stored, "{column}");
+    }
 }
 
 #[derive(Serialize)]
@@ -203,6 +235,15 @@ fn a_value_that_would_change_its_meaning_is_refused() {
         ("time", field(datum(&timedelta)), "a duration is no date"),
         ("timetz[]", field(datum(&[Token::List(1), timedelta[0], timedelta[1]])), "a duration is no date"),
         ("date", field(TimeDelta::new(2026, 145)), "a duration is no date"),
+        ("date", field("03/04/2026"), "begin with the year"),
+        ("date", field([3, 4, 2026]), "begin with the year"),
+        ("time", field(1230), "a number has no unit"),
+        ("time", field("12:00 EST"), "cannot be converted to UTC"),
+        ("bigint", field(datum(&timedelta)), "a duration has no unit"),
+        ("float8", field(datum(&timedelta)), "a duration has no unit"),
+        ("int4range", field([1, 5]), "includes its ends"),
+        ("text", field(std::ffi::CString::from(c"a")), "make the column a bytea"),
+        ("bytea", field(["a"]), "are no bytes"),
     ];
     let mut unexplained = Vec::new();
     for (number, (column, records, advice)) in cases.into_iter().enumerate() {
@@ -216,11 +257,7 @@ fn a_value_that_would_change_its_meaning_is_refused() {
 }
 
 #[test]
-fn digests_stay_those_of_the_releases_and_ignore_the_order_of_hash_maps() {
-    let mut released = Records::new();
-    released.push(None, Some(b"\\N\t[null]\t123\t90\t0"));
-    let record = (None::<(i64, i64)>, vec![f64::NAN], json!("123"), TimeDelta::seconds(90));
-    assert_eq!(Rules::First.apply(|| encoded(&[record]).digest()), (released.digest(), None));
+fn a_digest_ignores_the_order_of_hash_maps() {
     let digest = || field(HashMap::<_, _>::from_iter((0..20).zip(0..))).digest();
     assert_eq!(digest(), digest());
 }
@@ -248,9 +285,9 @@ fn a_missing_part_is_null_in_each_of_its_columns() {
         database.after(joined(), encoded(&[(1, (MISSING, "tea")), (2, (ADA, "jam"))])),
         "1|tea|| 2|jam|ada|rome"
     );
-    assert_eq!(in_edition(|| database.after(joined().columns(["id", "item"]), unmatched())), "1|tea||");
-    assert_eq!(in_edition(|| database.after(joined().optional_columns(["name", "city"]), unmatched())), "1|tea||");
-    let refusal = in_edition(|| database.after(joined(), unmatched()));
+    assert_eq!(database.after(joined().columns(["id", "item"]), unmatched()), "1|tea||");
+    assert_eq!(database.after(joined().optional_columns(["name", "city"]), unmatched()), "1|tea||");
+    let refusal = database.after(joined(), unmatched());
     assert!(refusal.contains("may stand for one column of table t or for several"), "{refusal}");
 
     // With one field, the record would fill the table.
@@ -258,7 +295,7 @@ fn a_missing_part_is_null_in_each_of_its_columns() {
     assert_eq!(database.after(narrow().columns(["id", "item"]), unmatched()), "1|tea|");
     assert_eq!(database.after(database.create("id int, age int, item text"), unmatched()), "1||tea");
 
-    // Python's `None` has no type. Released programs write outer joins of numbers without `columns`.
+    // Python's `None` has no type. It is one column if the record then fills the table.
     let none = Datum::default;
     assert_eq!(database.after(database.create("id int, a int, b int"), encoded(&[(1, (none(), 2))])), "1||2");
     assert_eq!(database.after(joined(), encoded(&[(1, (json!({"item": "tea"}), none()))])), "1|tea||");
@@ -313,22 +350,17 @@ fn a_first_none_erases_only_the_fields_that_its_struct_writes() {
 }
 
 #[test]
-fn a_none_without_a_type_is_one_column_unless_the_edition_refuses_it() {
+fn a_none_without_a_type_is_refused_if_it_can_move_later_values() {
     let database = Database::with("SELECT");
     let refused = "a None that may stand for one column";
-    for (columns, last, outcome) in [
-        ("low int, total int", json!(99), "2||99"),
-        ("low int, total int, number serial, at timestamptz DEFAULT now()", json!(99), "2||99|1|2"),
-        ("name text, item text, day date DEFAULT CURRENT_DATE", json!("tea"), "2||tea|2"),
-        ("age int, item text, paid bool", json!("tea"), "2||tea|"),
-        ("low int, high int DEFAULT 0, total int DEFAULT 0", json!(99), "2||99|0"),
-        ("item text, name text, age int DEFAULT 0", json!("tea"), "2||tea|0"),
-        ("name text, city text, day date DEFAULT now()", json!("2026-05-06"), "2||2026-05-06|2"),
+    for (columns, last) in [
+        ("low int, total int, number serial, at timestamptz DEFAULT now()", json!(99)),
+        ("age int, item text, paid bool", json!("tea")),
+        ("low int, high int DEFAULT 0, total int DEFAULT 0", json!(99)),
     ] {
-        let write =
-            || database.after(database.create(&format!("id int, {columns}")), encoded(&[(2, Datum::default(), &last)]));
-        let (found, refusal) = (write(), in_edition(write));
-        assert!(found.contains(outcome) && refusal.contains(refused), "{columns}: {found}, {refusal}");
+        let found =
+            database.after(database.create(&format!("id int, {columns}")), encoded(&[(2, Datum::default(), &last)]));
+        assert!(found.contains(refused), "{columns}: {found}");
     }
 }
 
@@ -354,11 +386,13 @@ fn an_upsert_keeps_nothing_of_a_part_that_is_missing_now() {
     let row = |id: u8, customer| (id, (json!({"item": "tea"}), customer));
     assert_eq!(database.after(sink(), encoded(&[row(1, ADA), row(1, MISSING)])), "1|tea|||kept");
     assert_eq!(database.after(sink(), encoded(&[row(1, ADA)])), "1|tea|ada|rome|kept");
+    assert_eq!(database.after(sink(), encoded(&[row(1, MISSING)])), "1|tea|||kept");
+
+    // An upsert that has stored no columns leaves it open what the `None` stands for.
+    database.query("TRUNCATE millpond_cursors; UPDATE t SET name = 'ada'");
+    database.after(database.sink("t"), Records::new());
     let refusal = database.after(sink(), encoded(&[row(1, MISSING)]));
     assert!(refusal.contains("list them in `optional_columns`"), "{refusal}");
-    let skipping = || encoded(&[row(1, Some(Customer { name: "bo", city: "" }))]);
-    assert_eq!(database.after(sink(), skipping()), "1|tea|bo|rome|kept");
-    assert_eq!(database.after(optional(), skipping()), "1|tea|bo||kept");
     assert_eq!(database.after(optional(), encoded(&[row(1, MISSING)])), "1|tea|||kept");
     assert_eq!(database.after(sink(), encoded(&[row(2, MISSING)])), "1|tea|||kept 2|tea|||");
 }

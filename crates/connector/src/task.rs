@@ -1,6 +1,7 @@
 //! [`Task`]: a share of an application.
 
 use std::fmt;
+use std::sync::OnceLock;
 
 /// One of the tasks into which an application in a cluster is divided.
 ///
@@ -23,6 +24,26 @@ pub struct Task {
     pub number: u32,
     /// Number of tasks of the application.
     pub count: u32,
+}
+
+/// The [ids](Task::id) of all tasks of an application, and of the one that it continues. The sinks of a task find them in
+/// [`SinkStart::shared`](crate::sink::SinkStart::shared). Outside a cluster, they are not set.
+#[doc(hidden)]
+#[derive(Debug, Default)]
+pub struct Peers(OnceLock<Vec<String>>);
+
+impl Peers {
+    /// Takes the id and the number of tasks of each application.
+    pub fn set<'a>(&self, applications: impl IntoIterator<Item = (&'a str, u32)>) {
+        let ids = |(application, count): (&'a str, u32)| {
+            (0..count).map(move |number| Task { application: application.into(), number, count }.id())
+        };
+        self.0.get_or_init(|| applications.into_iter().flat_map(ids).collect());
+    }
+
+    pub fn ids(&self) -> &[String] {
+        self.0.get().map_or(&[], Vec::as_slice)
+    }
 }
 
 impl Task {

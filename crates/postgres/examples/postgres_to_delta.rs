@@ -39,7 +39,7 @@ fn main() -> Result<(), BoxError> {
 
     // A sale is the id of a product and a number of pieces.
     let (till, sales) = channel::<(i64, i64)>();
-    let context = StreamingContext::builder("revenue").edition(2).directory(directory.join("pond")).open(|graph| {
+    let context = StreamingContext::builder("revenue").directory(directory.join("pond")).open(|graph| {
         let products = PostgresSource::table(server.connection("postgres"), "products").changes::<Product>();
         let products = graph.source("products", products).as_table(|row| row.id);
         graph

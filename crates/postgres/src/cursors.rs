@@ -6,12 +6,15 @@
 //! this row, so a process that pauses between two steps holds no lock and cannot disturb its successor.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 
+use millpond_connector::cluster::Peers;
 use millpond_connector::sink::{Cursor, SinkStart};
 use millpond_connector::{Error, ErrorKind, Result};
 use postgres_protocol::escape::escape_literal;
 use tokio_postgres::error::SqlState;
 
+use crate::filled::Filled;
 use crate::session::Session;
 
 /// What `CREATE TABLE IF NOT EXISTS` answers if another session creates the table at the same moment.
@@ -29,6 +32,7 @@ pub(crate) struct Cursors {
     /// The table, as in SQL.
     pub(crate) table: String,
     pub(crate) application: String,
+    pub(crate) peers: Arc<Peers>,
 }
 
 /// What a fence found: the new epoch of a sink, and its newest cursor.
@@ -45,7 +49,19 @@ impl Cursors {
         }
         let sql = format!("SELECT sink, cursor FROM {} WHERE application = $1 AND cursor IS NOT NULL", self.table);
         let rows = session.run(&self.cannot("read"), session.client().query(&sql, &[&self.application]))?;
-        rows.iter().map(|row| Ok((row.get(0), self.decode(row.get(1))?))).collect()
+        rows.iter().map(|row| Ok((row.get(0), self.decode(row.get(1))?.1))).collect()
+    }
+
+    /// Returns the columns that each sink has filled, in this task and in its peers.
+    pub(crate) fn filled(&self, session: &Session) -> Result<BTreeMap<String, Filled>> {
+        let applications = Vec::from_iter(self.peers.ids().iter().chain([&self.application]));
+        let sql =
+            format!("SELECT sink, cursor FROM {} WHERE application = ANY ($1) AND cursor IS NOT NULL", self.table);
+        let mut all = BTreeMap::<_, Filled>::new();
+        for row in session.run(&self.cannot("read"), session.client().query(&sql, &[&applications]))? {
+            all.entry(row.get(0)).or_default().add(self.decode(row.get(1))?.0);
+        }
+        Ok(all)
     }
 
     /// Ends the sessions of earlier processes, gives every sink a new epoch and returns the cursors, which are final now.
@@ -92,8 +108,8 @@ impl Cursors {
             return Err(Error::new(ErrorKind::Retry, format!("table {} was changed during a fence", self.table)));
         }
         let fenced = |row: &tokio_postgres::Row| {
-            let cursor: Option<&[u8]> = row.get(2);
-            Ok((row.get(0), Fenced { epoch: row.get(1), cursor: cursor.map(|bytes| self.decode(bytes)).transpose()? }))
+            let stored = row.get::<_, Option<&[u8]>>(2).map(|bytes| self.decode(bytes)).transpose()?;
+            Ok((row.get(0), Fenced { epoch: row.get(1), cursor: stored.map(|(_, cursor)| cursor) }))
         };
         rows.iter().map(fenced).collect()
     }
@@ -131,18 +147,19 @@ impl Cursors {
     ///
     /// # Errors
     /// Another process has fenced this one.
-    pub(crate) fn write(
+    pub(crate) fn write<'t>(
         &self,
         session: &Session,
         cursors: &BTreeMap<String, Option<Cursor>>,
         epochs: &BTreeMap<String, i64>,
+        filled: impl Fn(&str) -> Option<&'t Filled>,
     ) -> Result<()> {
         let mut rows = (Vec::new(), Vec::new(), Vec::new(), Vec::new());
         for (sink, cursor) in cursors {
             let Some(cursor) = cursor else { continue };
             rows.0.push(sink.as_str());
             rows.1.push(epochs.get(sink).copied().unwrap_or_default());
-            rows.2.push(cursor.encode());
+            rows.2.push(filled(sink).map_or_else(|| cursor.encode(), |filled| filled.encode(cursor)));
             rows.3.push(cursor.batch.as_ms() as f64 / 1000.0);
         }
         let sql = format!(
@@ -228,8 +245,8 @@ impl Cursors {
         session.run(&what, session.client().execute(&sql, &[&self.application, &open])).map(drop)
     }
 
-    fn decode(&self, bytes: &[u8]) -> Result<Cursor> {
-        Cursor::decode(bytes).map_err(|error| error.context(format!("table {}", self.table)))
+    fn decode(&self, bytes: &[u8]) -> Result<(Filled, Cursor)> {
+        Filled::decode(bytes).map_err(|error| error.context(format!("table {}", self.table)))
     }
 
     fn cannot(&self, what: &str) -> String {

@@ -1,4 +1,4 @@
-//! Turns the errors of the server into errors that say what to do.
+//! Turns the errors of the server into errors that say what to do, and quote no value of a row.
 
 use millpond_connector::{Error, ErrorKind};
 use tokio_postgres::error::{DbError, SqlState};
@@ -26,11 +26,24 @@ pub(crate) fn kind_of(code: &SqlState) -> ErrorKind {
     }
 }
 
+/// Leaves out the detail and the context, which show rows and keys. The server's log has them.
 fn text(error: &DbError) -> String {
-    let mut text = error.message().to_owned();
-    for more in [error.detail(), error.where_(), error.hint()].into_iter().flatten() {
-        text.push_str("; ");
-        text.push_str(more);
+    let column = error.column().or_else(|| copied_column(error.where_()?));
+    let is_about_constraint = error.code().code().starts_with("23");
+    let is_about_value = kind_of(error.code()) == ErrorKind::Program || column.is_some();
+    let mut text = match error.routine() {
+        Some("exec_stmt_raise" | "exec_stmt_assert") => "a trigger or a function has refused a row".to_owned(),
+        _ if is_about_value && !is_about_constraint => without_values(error.message()),
+        _ => Vec::from_iter([error.message()].into_iter().chain(error.hint())).join("; "),
+    };
+    for (label, name) in [("column", column), ("constraint", error.constraint())] {
+        text.extend(
+            name.filter(|name| !text.contains(&format!("\"{name}\""))).map(|name| format!(", {label} `{name}`")),
+        );
+    }
+    text += &format!(" (SQLSTATE {})", error.code().code());
+    if is_about_value {
+        text += ". The server's log has the details";
     }
     let advice = advice(error.code());
     if !advice.is_empty() {
@@ -38,6 +51,20 @@ fn text(error: &DbError) -> String {
         text.push_str(advice);
     }
     text
+}
+
+/// Finds the column in a context such as `COPY orders, line 1, column price: "free"`.
+fn copied_column(context: &str) -> Option<&str> {
+    let place = context.lines().find(|line| line.starts_with("COPY "))?.split(':').next()?;
+    Some(place.split_once(", column ")?.1)
+}
+
+/// Postgres puts a value between the quotes of its language, or after a colon.
+fn without_values(message: &str) -> String {
+    const QUOTES: [char; 6] = ['"', '«', '»', '„', '“', '”'];
+    let mut parts = message.split(QUOTES);
+    let unquoted = [parts.next(), parts.next_back()].into_iter().flatten().collect::<Vec<_>>().join("…");
+    unquoted.split(':').next().unwrap_or_default().to_owned()
 }
 
 fn advice(code: &SqlState) -> &'static str {

@@ -37,6 +37,8 @@ struct State {
     /// From the last fence.
     epochs: BTreeMap<String, i64>,
     committed: BTreeMap<String, Cursor>,
+    /// The tables know which columns their sinks have filled in committed transactions.
+    knows_filled: bool,
     /// Number of fences so far.
     generation: u64,
     transaction: Transaction,
@@ -69,8 +71,8 @@ impl Groups {
                 match groups.iter().find(|group| group.database == database) {
                     Some(group) => Arc::clone(group),
                     None => {
-                        let cursors =
-                            Cursors { table: options.cursor_table.clone(), application: start.application.clone() };
+                        let (table, application) = (options.cursor_table.clone(), start.application.clone());
+                        let cursors = Cursors { table, application, peers: start.shared.get() };
                         let state = Mutex::new(State { session: Some(session), ..State::default() });
                         let group = Arc::new(Group { database, options: options.clone(), cursors, state });
                         groups.push(Arc::clone(&group));
@@ -116,15 +118,16 @@ impl Group {
         state.attempt(|state| {
             let session = state.session()?;
             let (mut table, mut cursors) =
-                session.on_one_server(|| Ok((Table::find(session, options, name)?, self.cursors.peek(session)?)))?;
+                session.on_one_server(|| Ok((Table::find(session, options)?, self.cursors.peek(session)?)))?;
             // Another kind of sink may have had this name.
-            let remembered = serde_json::from_slice(&start.remembered).ok();
+            let remembered = serde_json::from_slice(&start.remembered).ok().filter(|_| !start.accepts_change());
             match (state.tables.remove(name), remembered) {
                 (Some(known), _) => table.continue_from(known),
                 (None, Some(used)) => table.used = used,
                 (None, None) => {}
             }
             state.tables.insert(name.to_owned(), table);
+            state.knows_filled = false;
             Ok(cursors.remove(name))
         })
     }
@@ -173,6 +176,18 @@ impl Group {
         state.attempt(|state| state.session()?.begin(&self.cursors.mark()))?;
         state.transaction = Transaction::Open(BTreeMap::from([(sink.to_owned(), None)]));
         fail::fail_point!(crate::failpoint::TRANSACTION_BEGUN);
+        state.attempt(|state| self.read_filled(state))
+    }
+
+    /// Tells the upserts which columns they have filled. Another task can add to them at any time.
+    fn read_filled(&self, state: &mut State) -> Result<()> {
+        let is_current = state.knows_filled && self.cursors.peers.ids().len() <= 1;
+        if is_current || state.tables.values().all(|table| table.filled().is_none()) {
+            return Ok(());
+        }
+        let mut stored = self.cursors.filled(state.session()?)?;
+        state.tables.iter_mut().for_each(|(sink, table)| table.set_filled(stored.remove(sink).unwrap_or_default()));
+        state.knows_filled = true;
         Ok(())
     }
 
@@ -203,7 +218,7 @@ impl Group {
             // What a commit would refuse is refused now, with the name of the constraint.
             session.execute("a deferred constraint is violated", "SET CONSTRAINTS ALL IMMEDIATE")?;
             fail::fail_point!(crate::failpoint::OUTPUT_WRITTEN);
-            self.cursors.write(session, sinks, epochs)
+            self.cursors.write(session, sinks, epochs, |sink| tables.get(sink)?.filled())
         });
         if prepared.is_err() {
             state.roll_back();
@@ -291,6 +306,7 @@ impl State {
     /// Forgets all rows that wait and all statements. If the server does not answer, the connection is replaced.
     fn reset(&mut self, sql: &str) {
         self.tables.values_mut().for_each(Table::reset);
+        self.knows_filled = false;
         if let Some(session) = &self.session
             && let Err(error) = session.execute("cannot reset the connection", sql)
         {

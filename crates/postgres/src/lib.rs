@@ -8,6 +8,7 @@ mod connection;
 mod cursors;
 mod error;
 mod failpoint;
+mod filled;
 mod group;
 mod mirror;
 mod options;
@@ -23,6 +24,7 @@ mod table;
 mod tls;
 mod values;
 mod waiting;
+mod zones;
 
 pub use rows::Rows;
 pub use sink::PostgresSink;

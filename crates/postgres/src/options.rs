@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use millpond_connector::sink::GivenUp;
-use millpond_connector::{Error, Result};
+use millpond_connector::{Error, Inherited, Result};
 use tokio_postgres::Config;
 use tokio_postgres::config::{Host, SslMode};
 
@@ -19,12 +19,15 @@ pub(crate) struct Options {
     pub(crate) columns: Vec<String>,
     pub(crate) optional_columns: Vec<String>,
     pub(crate) upsert: Option<Vec<String>>,
+    /// An upsert keeps the values of the columns that a record lacks.
+    pub(crate) patches: bool,
     /// The records are the keys and rows of a table.
     pub(crate) is_mirror: bool,
     pub(crate) cursor_table: String,
     pub(crate) server_timeout: Duration,
     pub(crate) has_time_limit: bool,
     pub(crate) given_up: Arc<GivenUp>,
+    pub(crate) inherited: Arc<Inherited>,
     pub(crate) statement_timeout: Duration,
     pub(crate) root_certificate: Option<PathBuf>,
 }
@@ -37,11 +40,13 @@ impl Options {
             columns: Vec::new(),
             optional_columns: Vec::new(),
             upsert: None,
+            patches: false,
             is_mirror: false,
             cursor_table: "millpond_cursors".into(),
             server_timeout: Duration::from_secs(5 * 60),
             has_time_limit: false,
             given_up: Arc::default(),
+            inherited: Arc::default(),
             statement_timeout: Duration::from_secs(60),
             root_certificate: None,
         }

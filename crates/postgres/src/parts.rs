@@ -7,6 +7,9 @@ use crate::rows::note::layout;
 use crate::table::Column;
 use crate::values::Form;
 
+/// Divides the name of a field of Python from its alias.
+const BEFORE_ALIAS: char = '\x1f';
+
 type Field = (String, Option<usize>);
 
 /// A part of a record. Numbers are those of the row's values; a missing part has none.
@@ -26,9 +29,10 @@ pub(crate) enum Part {
 
 impl Part {
     /// Returns the parts of a row. One that [`Rows`](crate::Rows) has not encoded has no layout.
-    pub(crate) fn of(names: &[u8], layout: &[u8]) -> Part {
+    pub(crate) fn of(names: &[u8], layout: &[u8], columns: &[Column]) -> Part {
         let names = names.strip_suffix(&[0]).unwrap_or(names).split(|byte| *byte == 0);
-        let mut values = names.enumerate().map(|(at, name)| (String::from_utf8_lossy(name).into_owned(), Some(at)));
+        let mut values =
+            names.enumerate().map(|(at, name)| (name_in(columns, &String::from_utf8_lossy(name)), Some(at)));
         if !layout.is_empty() {
             return Part::parse(&mut layout.iter(), &mut values).unwrap_or_default();
         }
@@ -133,12 +137,10 @@ pub(crate) enum Source {
 #[derive(Clone, Default, PartialEq)]
 pub(crate) struct Target {
     pub(crate) filled: Vec<usize>,
-    /// The columns of skipped fields, which an upsert resets to their defaults.
+    /// The columns that the records lack, and that an upsert resets to their defaults.
     pub(crate) reset: Vec<usize>,
     /// Columns that may belong to an unknown part. An upsert can neither keep nor erase a value in them.
-    pub(crate) doubtful: Vec<usize>,
-    /// The unknown part cannot be one value, because no column is left for it.
-    pub(crate) lacks_struct: bool,
+    pub(crate) unclear: Vec<usize>,
     /// The rows with these keys are deleted.
     pub(crate) is_removal: bool,
 }
@@ -149,7 +151,7 @@ pub(crate) struct Plan {
     pub(crate) target: Target,
     /// One for each filled column.
     pub(crate) sources: Vec<Source>,
-    /// Whether values have their columns on the assumption that an unknown part is one value.
+    /// Whether values have their columns on the assumption that an unknown part is one value, which just fills the table.
     pub(crate) is_assumed: bool,
 }
 
@@ -179,7 +181,7 @@ impl Plan {
         // An unknown part is one value, unless the program has said which columns there are.
         let is_exact = free == 0 || !options.columns.is_empty() && (unknown == 1 || unknown == free);
         let unknown_width = if is_exact { free / unknown.max(1) } else { 1 };
-        let has_struct = free < unknown;
+        let (has_struct, fills_table) = (free < unknown, free == unknown);
 
         let (mut plan, mut next) = (Plan::default(), chosen.iter().peekable());
         let count = chosen.len();
@@ -224,7 +226,7 @@ impl Plan {
         let mut later = parts.iter().skip_while(|part| !is_unknown(part));
         let moves_values = later.any(|part| matches!(part, Part::Value(Some(_)) | Part::Delta(Some(_))));
         plan.is_assumed = moves_values && !is_exact;
-        if plan.is_assumed && has_struct {
+        if plan.is_assumed && !fills_table {
             return Err(ambiguous(table));
         }
         if options.optional_columns.is_empty()
@@ -232,7 +234,7 @@ impl Plan {
             && !plan.is_assumed
             && (has_struct || !is_exact)
         {
-            (plan.target.doubtful, plan.target.lacks_struct) = (spare, has_struct);
+            plan.target.unclear = spare;
         }
         for at in rest.into_iter().filter(|at| columns[*at].is_optional && !columns[*at].is_not_null) {
             plan.fill(at, Source::Null, columns, table)?;
@@ -284,6 +286,12 @@ impl Plan {
         self.sources.push(source);
         Ok(())
     }
+}
+
+/// Returns the name of a field, or its alias if only that has a column.
+fn name_in(columns: &[Column], names: &str) -> String {
+    let Some((name, alias)) = names.split_once(BEFORE_ALIAS) else { return names.into() };
+    [name, alias].into_iter().find(|name| columns.iter().any(|column| column.name == *name)).unwrap_or(name).into()
 }
 
 /// Explains why a record with an unknown part is refused.

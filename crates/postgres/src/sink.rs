@@ -56,8 +56,9 @@ impl PostgresSink {
     /// Replaces the row with the same values in the columns `key`, if there is one. The table needs a primary key or a unique
     /// index on exactly these columns.
     ///
-    /// Of several rows with the same key in one batch, the last one counts. Columns that a record does not have keep their
-    /// values. Directly after `updates()` of a table, or after `with_removals()`, a key with `None` deletes its row.
+    /// Of several rows with the same key in one batch, the last one counts. A column that this sink has ever filled gets its
+    /// default if a record lacks it, unless you call [`patches`](Self::patches). Other columns keep their values. Directly after
+    /// `updates()` of a table, or after `with_removals()`, a key with `None` deletes its row.
     ///
     /// ```
     /// use std::time::Duration;
@@ -74,6 +75,17 @@ impl PostgresSink {
     /// ```
     pub fn upsert<C: Into<String>>(mut self, key: impl IntoIterator<Item = C>) -> Self {
         self.options.upsert = Some(key.into_iter().map(Into::into).collect());
+        self
+    }
+
+    /// Makes an [`upsert`](Self::upsert) keep the values of the columns that a record lacks, except for
+    /// [`optional_columns`](Self::optional_columns). A field that is `None` still makes its column NULL.
+    ///
+    /// ```
+    /// let sink = millpond::postgres::PostgresSink::to("postgres://localhost/shop", "users").upsert(["id"]).patches();
+    /// ```
+    pub fn patches(mut self) -> Self {
+        self.options.patches = true;
         self
     }
 
@@ -175,6 +187,11 @@ impl Sink for PostgresSink {
     }
 
     fn read_cursor(&mut self, start: &SinkStart) -> Result<Option<Cursor>> {
+        if self.options.patches && (self.options.upsert.is_none() || self.options.is_mirror) {
+            let what = "`patches` needs `upsert`, and does not fit a mirror, whose rows are whole. Remove it";
+            return Err(Error::configuration(what));
+        }
+        self.options.inherited = start.inherited();
         let joined = match &self.joined {
             Some(joined) => joined,
             None => {

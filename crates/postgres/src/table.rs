@@ -2,12 +2,13 @@
 
 use std::mem::take;
 
-use millpond_connector::doubt::Doubts;
+use millpond_connector::remedy::Term;
 use millpond_connector::sink::Records;
-use millpond_connector::{Doubt, Error, ErrorKind, Result};
+use millpond_connector::{Error, ErrorKind, Result};
 use postgres_protocol::escape::escape_literal;
 use tokio_postgres::Statement;
 
+use crate::filled::Filled;
 use crate::options::Options;
 use crate::parts::{Target, position};
 use crate::places::Places;
@@ -28,14 +29,12 @@ const COLUMNS: &str = "SELECT a.attname, b.types, b.is_array, a.attgenerated <> 
                        a.attnotnull, a.atthasdef \
                        OR a.attidentity <> '', \
                        EXISTS (SELECT FROM pg_range WHERE rngtypid = ANY (b.types)) AS is_range, \
-                       CASE WHEN 'money'::regtype = ANY (b.types) THEN scale(0::money::numeric) \
-                       WHEN 'numeric'::regtype = ANY (b.types) AND b.modifier >= 4 \
-                       THEN (((b.modifier - 4) & 2047) # 1024) - 1024 END AS scale, a.attnum, b.modifier \
-                       FROM pg_attribute a, LATERAL (WITH RECURSIVE nested (id, is_element, modifier) AS (SELECT \
-                       a.atttypid, false, a.atttypmod UNION ALL SELECT coalesce(nullif(t.typbasetype, 0), t.typelem), \
-                       t.typcategory = 'A', t.typtypmod FROM \
+                       a.attnum \
+                       FROM pg_attribute a, LATERAL (WITH RECURSIVE nested (id, is_element) AS (SELECT \
+                       a.atttypid, false UNION ALL SELECT coalesce(nullif(t.typbasetype, 0), t.typelem), \
+                       t.typcategory = 'A' FROM \
                        nested JOIN pg_type t ON t.oid = id WHERE t.typbasetype <> 0 OR t.typcategory = 'A') SELECT array_agg(id) AS \
-                       types, bool_or(is_element) AS is_array, max(modifier) AS modifier FROM nested) b \
+                       types, bool_or(is_element) AS is_array FROM nested) b \
                        WHERE a.attrelid = to_regclass($1) AND a.attnum > 0 \
                        AND NOT a.attisdropped ORDER BY a.attnum";
 /// Describes a table. `COPY` works neither under row security, nor for a view without a trigger `INSTEAD OF INSERT`.
@@ -66,8 +65,6 @@ fn version_of(table: &str) -> String {
 }
 
 pub(crate) struct Table {
-    /// The name of its sink. The last sink that prepares sends the rows of all.
-    sink: String,
     options: Options,
     /// Schema and name, quoted.
     sql_name: String,
@@ -96,12 +93,8 @@ pub(crate) struct Column {
     pub(crate) is_generated: bool,
     pub(crate) is_not_null: bool,
     pub(crate) has_default: bool,
-    /// Its type, and those within its domains and arrays.
-    pub(crate) types: Vec<u32>,
-    /// The number of decimal places to which a `numeric` or `money` rounds.
-    pub(crate) scale: Option<i32>,
-    /// The precision of a time in its lower half, and the fields of an interval in the upper one. Without any, all bits are set.
-    pub(crate) modifier: i32,
+    /// It is in the key of an upsert, and existing rows may have the local time of a value with an offset.
+    pub(crate) has_local_keys: bool,
     /// The program has named it in `optional_columns`.
     pub(crate) is_optional: bool,
 }
@@ -118,15 +111,15 @@ struct Staged {
     staging: String,
     /// Moves the rows from there.
     merge: Statement,
-    /// Counts the rows to be replaced that have a value in a [doubtful](Target::doubtful) column.
-    doubt: Option<Statement>,
+    /// Finds out whether a row to be replaced has a value in an [unclear](Target::unclear) column.
+    has_unclear_values: Option<Statement>,
     /// Whether the transaction has copied rows already. The commit empties the table.
     is_used: bool,
 }
 
 impl Table {
     /// Looks up the table, and checks that it can take rows.
-    pub(crate) fn find(session: &Session, options: &Options, sink: &str) -> Result<Table> {
+    pub(crate) fn find(session: &Session, options: &Options) -> Result<Table> {
         let name = &options.table;
         let what = format!("cannot look up table {name}");
         let version = session.value(&what, &version_of(name))?;
@@ -154,9 +147,7 @@ impl Table {
             is_generated: row.get(3),
             is_not_null: row.get(4),
             has_default: row.get(5),
-            types: row.get(1),
-            scale: row.get("scale"),
-            modifier: row.get("modifier"),
+            has_local_keys: false,
             is_optional: options.optional_columns.contains(&row.get(0)),
         };
         let columns = Vec::from_iter(rows.iter().map(column));
@@ -174,7 +165,6 @@ impl Table {
             key: keys.iter().filter(|_| takes_primary_key).filter_map(place).collect(),
         };
         let table = Table {
-            sink: sink.into(),
             options: options.clone(),
             sql_name: found.get(0),
             version,
@@ -275,7 +265,7 @@ impl Table {
         // Unlike `LOCK`, this needs no right on the whole table.
         let sql = format!("EXPLAIN INSERT INTO {} DEFAULT VALUES; {}", self.sql_name, version_of(&self.sql_name));
         if session.value(&what, &sql)? != self.version {
-            let mut now = Table::find(session, &self.options, &self.sink)?;
+            let mut now = Table::find(session, &self.options)?;
             if let Some(column) = now.places.shifted(&self.places, unnamed_values) {
                 return Err(self.refuse(format!("{what}: it was altered, so column `{column}` would get another value of a tuple. Name their columns with `columns`")));
             }
@@ -284,9 +274,11 @@ impl Table {
             *self = Table { waiting: take(&mut self.waiting), used: take(&mut self.used), ..now };
         }
         if let Some(column) = self.places.shifted(&self.used, unnamed_values) {
-            let detail =
-                format!("table {} was altered, so column `{column}` gets the values of another", self.options.table);
-            Doubts::here().at(&*self.sink).raise(Doubt::SHIFTED_COLUMN, 1, detail)?;
+            let accept = Term("call accept_changed_program()", "set accept_changed_program=True");
+            return Err(self.refuse(format!(
+                "{what}: it was altered, so column `{column}` would get the values of another. Name the columns of a tuple with \
+                 `columns`, and the key of a mirror with `upsert`. If the new columns are right, {accept} for one start"
+            )));
         }
         self.is_locked = true;
         Ok(())
@@ -298,8 +290,11 @@ impl Table {
         if let Some(unnamed_values) = self.waiting.unnamed_values(key_values).filter(|_| !self.is_locked) {
             self.follow_changes(session, unnamed_values)?;
         }
-        let doubts = Doubts::here().at(&*self.sink);
-        for (target, rows) in self.waiting.take(&self.columns, &self.options, &doubts)? {
+        if self.options.inherited.has_older_rows() {
+            let keys = self.options.upsert.as_deref().unwrap_or_default();
+            self.columns.iter_mut().for_each(|column| column.has_local_keys = keys.contains(&column.name));
+        }
+        for (target, rows) in self.waiting.take(&self.columns, &self.options)? {
             let at = match self.inserts.iter().position(|insert| insert.target == target) {
                 Some(at) => at,
                 None => {
@@ -317,25 +312,29 @@ impl Table {
             }
             session.copy(&what, &insert.copy, rows)?;
             if let Some(staged) = &insert.staged {
-                if let Some(doubt) = &staged.doubt
-                    && let count @ 1.. = session.run(&what, session.client().query_one(doubt, &[]))?.get::<_, i64>(0)
+                if let Some(check) = &staged.has_unclear_values
+                    && session.run(&what, session.client().query_one(check, &[]))?.get(0)
                 {
-                    let names = list(insert.target.doubtful.iter().map(|at| self.columns[*at].name.as_str()));
-                    let detail = format!(
-                        "a record has a None that may or may not stand for {names}, where the row with its key has values"
-                    );
-                    if insert.target.lacks_struct {
-                        return Err(Error::configuration(format!(
-                            "{what}: {detail}. If it stands for named fields, list them in `optional_columns`. Otherwise name \
-                             the columns of all values without a name with `columns`"
-                        )));
-                    }
-                    doubts.raise(Doubt::UNTYPED_NONE, count.unsigned_abs(), detail)?;
+                    let names = list(insert.target.unclear.iter().map(|at| self.columns[*at].name.as_str()));
+                    return Err(Error::configuration(format!(
+                        "{what}: a record has a None that may or may not stand for {names}, where the row with its key has values. \
+                         If it stands for named fields, list them in `optional_columns`. Otherwise name the columns of all values \
+                         without a name with `columns`"
+                    )));
                 }
                 session.run(&what, session.client().execute(&staged.merge, &[]))?;
             }
         }
         Ok(())
+    }
+
+    /// Returns the columns that an upsert has filled, including those of the open transaction.
+    pub(crate) fn filled(&self) -> Option<&Filled> {
+        self.options.upsert.as_ref().map(|_| &self.waiting.filled)
+    }
+
+    pub(crate) fn set_filled(&mut self, filled: Filled) {
+        self.waiting.filled = filled;
     }
 
     /// Keeps what was known before a recovery.
@@ -389,7 +388,7 @@ impl Table {
         session.execute(&what, &create)?;
         // An identity takes the record's value, as with `COPY`.
         let insert = format!("INSERT INTO {table} ({all}) OVERRIDING SYSTEM VALUE");
-        let (merge, doubt) = match &self.options.upsert {
+        let (merge, has_unclear_values) = match &self.options.upsert {
             None => (format!("{insert} SELECT {all} FROM {staging} ORDER BY {NUMBER}"), None),
             Some(_) if target.is_removal => {
                 (format!("DELETE FROM {table} WHERE ({all}) IN (SELECT {all} FROM {staging})"), None)
@@ -426,15 +425,16 @@ impl Table {
                     }
                     .statement();
                 }
-                let doubtful = list(target.doubtful.iter().map(|at| self.columns[*at].name.as_str()));
-                let doubt = format!(
-                    "SELECT count(*) FROM {table} JOIN {staging} USING ({keys}) WHERE num_nonnulls({doubtful}) > 0"
+                let unclear = list(target.unclear.iter().map(|at| self.columns[*at].name.as_str()));
+                let check = format!(
+                    "SELECT count(*) > 0 FROM {table} JOIN {staging} USING ({keys}) WHERE num_nonnulls({unclear}) > 0"
                 );
-                (merge, (!doubtful.is_empty()).then(|| prepare(doubt)).transpose()?)
+                (merge, (!unclear.is_empty()).then(|| prepare(check)).transpose()?)
             }
         };
         let copy = prepare(format!("COPY {staging} ({all}) FROM STDIN"))?;
-        Ok(Insert { target, copy, staged: Some(Staged { merge: prepare(merge)?, doubt, staging, is_used: false }) })
+        let staged = Staged { merge: prepare(merge)?, has_unclear_values, staging, is_used: false };
+        Ok(Insert { target, copy, staged: Some(staged) })
     }
 }
 
@@ -456,9 +456,7 @@ mod tests {
         let converted = |value: &str, form, is_array| {
             let [is_generated, is_not_null, has_default, is_optional] = [false; 4];
             let column = Column {
-                scale: None,
-                modifier: -1,
-                types: Default::default(),
+                has_local_keys: false,
                 name: String::new(),
                 form,
                 is_array,
@@ -468,14 +466,7 @@ mod tests {
                 is_optional,
             };
             let mut out = Vec::new();
-            crate::values::write(
-                value.as_bytes(),
-                &[crate::rows::note::mark::LIST],
-                &column,
-                &mut Default::default(),
-                &mut out,
-            )
-            .unwrap();
+            crate::values::write(value.as_bytes(), &[crate::rows::note::mark::LIST], &column, &mut out).unwrap();
             String::from_utf8(out).unwrap()
         };
         assert_eq!(converted("[1, null ,[2.50]] ", Form::Plain, true), r#"{"1",NULL,{"2.50"}}"#);

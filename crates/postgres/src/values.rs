@@ -3,41 +3,37 @@
 use std::borrow::Cow;
 use std::slice::Iter;
 
-use millpond_connector::Doubt;
-use millpond_connector::doubt::Doubts;
-use millpond_connector::texts::{is_finer, is_rounded, loses_digits};
 use serde::Deserialize;
 use serde::de::IgnoredAny;
 use tokio_postgres::types::Type;
 
 use crate::rows::note::mark;
 use crate::rows::{NULL, escape};
-use crate::source::interval::seconds_and_nanos;
 use crate::table::Column;
+use crate::zones::{has_offset, in_utc};
 use Unwritten::{Refused, Stays};
 
 /// Maximum number of dimensions of an array in Postgres.
 const DIMENSION_LIMIT: usize = 6;
 const SECOND_NS: i128 = 1_000_000_000;
 const DAY_US: i128 = 86_400_000_000;
-/// The bits of days, hours, minutes and seconds among the fields of an interval.
-const INTERVAL_FIELDS: [i32; 4] = [1 << 3, 1 << 10, 1 << 11, 1 << 12];
 
 /// The type of a column, or of the elements of an array.
 #[derive(Clone, Copy, PartialEq)]
 pub(crate) enum Form {
     /// Postgres reads the text as it is.
     Plain,
-    /// With the bits of its mantissa.
-    Float(u32),
     Json,
     Bytes,
-    /// The type `"char"`, with quotes.
-    Byte,
     Interval,
     /// With or without a time.
-    Date,
-    Time,
+    Date {
+        /// Postgres would keep the local time of a value, and drop its offset.
+        needs_utc: bool,
+    },
+    Time {
+        needs_utc: bool,
+    },
     Range,
 }
 
@@ -45,69 +41,34 @@ impl Form {
     pub(crate) fn of(type_id: u32) -> Option<Form> {
         Some(match Type::from_oid(type_id)? {
             Type::JSON | Type::JSONB => Form::Json,
-            Type::FLOAT4 => Form::Float(f32::MANTISSA_DIGITS),
-            Type::FLOAT8 => Form::Float(f64::MANTISSA_DIGITS),
             Type::BYTEA => Form::Bytes,
-            Type::CHAR => Form::Byte,
             Type::INTERVAL => Form::Interval,
-            Type::DATE | Type::TIMESTAMP | Type::TIMESTAMPTZ => Form::Date,
-            Type::TIME | Type::TIMETZ => Form::Time,
+            Type::DATE | Type::TIMESTAMPTZ => Form::Date { needs_utc: false },
+            Type::TIMESTAMP => Form::Date { needs_utc: true },
+            Type::TIMETZ => Form::Time { needs_utc: false },
+            Type::TIME => Form::Time { needs_utc: true },
             _ => return None,
-        })
-    }
-}
-
-/// Counts the values to which a column gives a meaning that only some programs intend, by what the column is.
-#[derive(Clone, Default)]
-pub(crate) struct Guesses(Vec<(Doubt, &'static str, u64)>);
-
-impl Guesses {
-    fn add(&mut self, doubt: Doubt, surprise: &'static str) {
-        match self.0.iter_mut().find(|(known, ..)| *known == doubt) {
-            Some((.., count)) => *count += 1,
-            None => self.0.push((doubt, surprise, 1)),
-        }
-    }
-
-    pub(crate) fn raise(&self, doubts: &Doubts, column: &str) -> millpond_connector::Result<()> {
-        self.0.iter().try_for_each(|&(doubt, surprise, count)| {
-            doubts.part(column).raise(doubt, count, format_args!("column `{column}` is {surprise}"))
         })
     }
 }
 
 /// Appends a value in the format of `COPY`. One that cannot be rewritten stays as it is, for Postgres to accept or refuse.
 /// Returns a reason if Postgres would accept the value with another meaning.
-pub(crate) fn write(
-    value: &[u8],
-    marks: &[u8],
-    column: &Column,
-    guesses: &mut Guesses,
-    out: &mut Vec<u8>,
-) -> Result<(), &'static str> {
+pub(crate) fn write(value: &[u8], marks: &[u8], column: &Column, out: &mut Vec<u8>) -> Result<(), &'static str> {
     let is_nested = marks.contains(&mark::NESTED);
-    if marks.contains(&mark::MICROSECONDS) && matches!(column.form, Form::Plain | Form::Float(_)) {
-        guesses.add(Doubt::DURATION_AS_NUMBER, "no interval, and gets microseconds");
+    if marks.contains(&mark::MICROSECONDS) && column.form == Form::Plain {
+        return Err("a duration has no unit there. Convert it with total_seconds(), or make the column an interval");
     }
     if marks.contains(&mark::BYTES) && !is_nested && column.form == Form::Plain {
-        guesses.add(Doubt::BYTES_AS_TEXT, "no bytea, and gets bytes");
-    }
-    if marks.contains(&mark::LOSSY) && !column.is_array {
-        guesses.add(Doubt::NAN_AS_NULL, "given JSON, which has null for NaN and infinity");
-    }
-    let mut numbers = value.split(|byte| b"[]{},\"".contains(byte));
-    if column.scale.is_some_and(|scale| numbers.any(|number| places(number) > Some(scale.into()))) {
-        guesses.add(Doubt::CUT_DECIMAL, "a number with a scale, which rounds its values");
+        return Err("it would store bytes as hexadecimal digits. Decode them, or make the column a bytea");
     }
     let count = |mark| Some(marks.iter().filter(|letter| **letter == mark).count()).filter(|count| *count > 0);
     // The mark of a list's type is its first.
     let mut writer = Writer {
         column,
-        guesses,
         is_json: column.form == Form::Json && marks.first() == Some(&mark::JSON),
         is_word: marks.first() == Some(&mark::WORD),
         is_nested,
-        has_digits: column.is_array || marks.contains(&mark::DIGITS),
         timedeltas: count(mark::MICROSECONDS),
         deltas: count(mark::DELTA),
         marks: marks.iter(),
@@ -135,43 +96,9 @@ pub(crate) fn write(
     Ok(())
 }
 
-/// Returns how many decimal places a number needs, unless it is zero. Tens need -1.
-fn places(number: &[u8]) -> Option<i64> {
-    let number = str::from_utf8(number).ok()?.trim();
-    let (digits, exponent) = number.split_once(['e', 'E']).unwrap_or((number, "0"));
-    let last = digits.rfind(|digit| matches!(digit, '1'..='9'))? as i64;
-    let point = digits.find('.').unwrap_or(digits.len()) as i64;
-    Some(last - point + i64::from(last < point) - i64::from(exponent.parse::<i32>().ok()?))
-}
-
 /// Returns whether JSON has numbers, and nothing else but `null` and the commas and the end of a list.
 fn is_numbers(json: &str) -> bool {
     json.bytes().any(|byte| byte.is_ascii_digit()) && json.bytes().all(|byte| b"0123456789+-.e, null]".contains(&byte))
-}
-
-/// Returns whether a text has a time whose offset from UTC is not zero.
-fn has_offset(text: &str) -> bool {
-    let Some((_, time)) = text.split_once(':') else { return false };
-    let is_zone = |word: &str| {
-        !["", "Z", "UTC", "GMT", "AM", "PM", "AD", "BC"].iter().any(|other| word.eq_ignore_ascii_case(other))
-    };
-    match time.split_once(['+', '-']) {
-        Some((_, offset)) => offset.trim_start_matches(['0', ':']).starts_with(char::is_numeric),
-        None => time.split(|letter: char| !letter.is_ascii_alphabetic()).any(is_zone),
-    }
-}
-
-/// Returns whether a text is a date or a time without any zone.
-fn is_local(text: &str) -> bool {
-    let time = text.split_once(':').map_or("", |(_, time)| time.trim_end_matches(['A', 'P', 'M']));
-    text.starts_with(char::is_numeric) && !time.contains(|letter: char| letter.is_alphabetic() || "+-".contains(letter))
-}
-
-/// Returns whether a text has a time of day other than zero.
-fn is_after_midnight(text: &str) -> bool {
-    let Some(colon) = text.find(':') else { return false };
-    let time = text.bytes().skip(colon.saturating_sub(2)).skip_while(|byte| !byte.is_ascii_digit());
-    time.take_while(|byte| byte.is_ascii_digit() || b":.".contains(byte)).any(|byte| byte > b'0' && byte != b':')
 }
 
 /// What the text of a value, or of an element, stands for.
@@ -191,12 +118,9 @@ enum Unwritten {
 
 struct Writer<'a> {
     column: &'a Column,
-    guesses: &'a mut Guesses,
     is_json: bool,
     is_word: bool,
     is_nested: bool,
-    /// What has the shape of a text is no float.
-    has_digits: bool,
     /// How many numbers of microseconds are still to come, if the value has any.
     timedeltas: Option<usize>,
     /// The same for pairs of seconds and nanoseconds.
@@ -216,50 +140,22 @@ struct Seconds {
 impl Writer<'_> {
     fn single(&mut self, text: &str, shape: Shape) -> Result<String, Unwritten> {
         match self.column.form {
-            Form::Json if shape == Shape::Text && (self.is_json || self.is_word && !is_document(text)) => {
+            Form::Json if shape == Shape::Text && (self.is_json || self.is_word) => {
                 serde_json::to_string(text).or(Err(Stays))
             }
-            Form::Json if shape == Shape::Text && self.is_word => {
-                self.guesses.add(Doubt::TEXT_AS_DOCUMENT, "JSON, and takes the text of a value as a list or an object");
-                Err(Stays)
-            }
             Form::Bytes => self.bytes(text, shape),
-            Form::Interval => {
-                let span = self.interval(text, shape == Shape::List);
-                self.check_interval(span.as_deref().unwrap_or(text));
-                span
-            }
-            Form::Json if shape == Shape::List && self.column.is_array => {
-                self.guesses
-                    .add(Doubt::LIST_AS_DIMENSION, "an array of JSON, which takes a list for another dimension");
-                Err(Stays)
-            }
+            Form::Interval => self.interval(text, shape == Shape::List),
             // The list is another dimension.
             _ if shape == Shape::List && self.column.is_array => Err(Stays),
-            Form::Date | Form::Time => self.moment(text),
+            Form::Date { needs_utc } | Form::Time { needs_utc } => self.moment(text, needs_utc),
             Form::Range if shape == Shape::List && text.ends_with(']') => {
-                self.guesses.add(Doubt::RANGE_BOUNDS, "a range, which includes both ends of a pair");
-                Err(Stays)
+                Err(Refused("a pair does not say whether the range includes its ends. Write a text such as `[1,5)`"))
             }
-            Form::Byte if text.len() > 1 => {
-                self.guesses.add(Doubt::CUT_CHAR, "a \"char\", which keeps only one byte of each value");
-                Err(Stays)
-            }
-            Form::Float(bits)
-                if text.trim_start_matches('-').parse().is_ok_and(|integer| is_rounded(integer, bits)) =>
-            {
-                self.guesses.add(Doubt::ROUNDED_INTEGER, "a float, which rounds an integer");
-                Err(Stays)
-            }
-            Form::Float(bits) if self.has_digits && shape == Shape::Text && loses_digits(text, bits) => {
-                self.guesses.add(Doubt::CUT_DECIMAL, "a float, which rounds a decimal");
-                Err(Stays)
-            }
-            Form::Float(_) | Form::Byte | Form::Json | Form::Plain | Form::Range => Err(Stays),
+            Form::Json | Form::Plain | Form::Range => Err(Stays),
         }
     }
 
-    fn bytes(&mut self, text: &str, shape: Shape) -> Result<String, Unwritten> {
+    fn bytes(&self, text: &str, shape: Shape) -> Result<String, Unwritten> {
         match shape {
             Shape::List => match serde_json::from_str::<Vec<u8>>(text) {
                 Ok(bytes) => Ok(hex(&bytes)),
@@ -267,98 +163,56 @@ impl Writer<'_> {
                     "a list for a bytea needs numbers from 0 to 255. Convert it to bytes, or make the column an array",
                 )),
                 Err(_) if self.column.is_array || !self.is_nested => Err(Stays),
-                Err(_) => {
-                    self.guesses.add(
-                        Doubt::LIST_AS_BYTEA,
-                        "a bytea, which stores a list of anything but bytes as its JSON text",
-                    );
-                    Ok(hex(text.as_bytes()))
-                }
+                Err(_) => Err(Refused("the elements of a list are no bytes. Make the column an array or a jsonb")),
             },
             Shape::Other if is_numbers(text) => Err(Refused(
                 "a number is no element of a bytea[]. Put the bytes into a list, or make the column a bytea",
             )),
             // Postgres would read the backslashes of JSON as its own escapes.
             Shape::Other => Ok(hex(text.as_bytes())),
-            Shape::Text => {
-                if !text.starts_with("\\x") && text.contains('\\') {
-                    self.guesses.add(Doubt::BYTEA_ESCAPES, "a bytea, which reads the backslashes of a text as escapes");
-                }
-                Err(Stays)
-            }
+            Shape::Text => Err(Stays),
         }
     }
 
     /// Postgres skips brackets in a date or a time, and guesses what its numbers mean.
-    fn moment(&mut self, text: &str) -> Result<String, Unwritten> {
+    fn moment(&self, text: &str, needs_utc: bool) -> Result<String, Unwritten> {
         if self.timedeltas.or(self.deltas).is_some() || text.starts_with(r#"{"secs":"#) {
             return Err(Refused("a duration is no date or time. Add it to one, or make the column an interval"));
         }
-        if self.column.form == Form::Date {
+        if matches!(self.column.form, Form::Date { .. }) {
             let date = text.trim().trim_start_matches('[').as_bytes();
             let digits = date.iter().take_while(|byte| byte.is_ascii_digit()).count();
-            let has_year = || text.split([',', ']']).nth(2).is_some_and(|year| year.trim().len() == 4);
             match (digits, &date[digits..]) {
                 (9.., [] | [b'.' | b']', ..]) => {
-                    return Err(Refused("a number that counts from an epoch has no unit. Convert it to a date or a time"));
+                    return Err(Refused(
+                        "a number that counts from an epoch has no unit. Convert it to a date or a time",
+                    ));
                 }
-                (1..=2, [b',', ..]) if text.starts_with('[') && !has_year() => {
-                    return Err(Refused("a list for a date must begin with the year. Convert it to a date"));
+                (1..=2, [b',', ..] | [_, b'0'..=b'9', ..]) => {
+                    return Err(Refused(
+                        "a date must begin with the year, or Postgres guesses which number is the month. Convert it to a date",
+                    ));
                 }
-                (1..=2, [b',', ..] | [_, b'0'..=b'9', ..]) => self.guesses.add(Doubt::DAY_OR_MONTH, "given dates that do not begin with the year, so the server's DateStyle decides which number is the \
-                     month"),
                 _ => {}
             }
         } else if is_numbers(text) {
-            self.guesses.add(Doubt::NUMBER_AS_TIME, "a time, which reads the number 1230 as 12:30");
-        }
-        let drops_offset = |of: Type| self.column.types.contains(&of.oid()) && has_offset(text);
-        if drops_offset(Type::TIMESTAMP) {
-            self.guesses.add(
-                Doubt::DROPPED_OFFSET,
-                "a timestamp without a zone, so Postgres keeps the local time of its values and drops their offsets",
-            );
-        } else if drops_offset(Type::DATE) {
-            self.guesses.add(Doubt::DROPPED_OFFSET, "a date, so Postgres keeps the local day of its values");
-        } else if drops_offset(Type::TIME) {
-            self.guesses
-                .add(Doubt::DROPPED_OFFSET, "a time without a zone, so Postgres drops the offsets of its values");
-        }
-        if [Type::TIMESTAMPTZ, Type::TIMETZ].iter().any(|of| self.column.types.contains(&of.oid())) && is_local(text) {
-            self.guesses.add(Doubt::ASSUMED_ZONE, "given times without a zone, which get that of the server");
-        }
-        if !self.column.types.contains(&Type::DATE.oid()) {
-            self.check_seconds(text);
-        } else if !has_offset(text) && is_after_midnight(text) {
-            self.guesses.add(Doubt::CUT_TIME, "a date, so Postgres drops the time of day");
+            return Err(Refused("a number has no unit. Convert it to a time"));
         }
         // The name of a zone follows the offset: `+01:00[Europe/Berlin]`.
-        match text.split_once('[') {
-            Some((time, zone)) if !time.is_empty() && zone.ends_with(']') => Ok(time.into()),
-            _ => Err(Stays),
+        let named = text.split_once('[').filter(|(time, zone)| !time.is_empty() && zone.ends_with(']'));
+        let time = named.map_or(text, |(time, _)| time);
+        if !(needs_utc && has_offset(time)) {
+            return named.map(|_| time.into()).ok_or(Stays);
         }
-    }
-
-    fn check_seconds(&mut self, time: &str) {
-        if is_finer(time, usize::from(self.column.modifier as u16).min(6)) {
-            self.guesses.add(Doubt::CUT_TIME, "less precise than its values, and rounds their seconds");
+        if self.column.has_local_keys {
+            return Err(Refused(
+                "a time in the key has an offset. Existing rows may have its local time, and would be missed by its time in UTC. \
+                 Remove the offset to keep these keys, or convert the time to UTC",
+            ));
         }
-    }
-
-    /// An interval such as `hour to minute` drops its finer fields.
-    fn check_interval(&mut self, text: &str) {
-        let of_iso = text.split_once('T').and_then(|(_, time)| seconds_and_nanos(&format!("PT{time}")));
-        let of_iso = of_iso.map(|[seconds, nanos]| hours(i128::from(seconds) * SECOND_NS + i128::from(nanos)));
-        let text = of_iso.as_deref().unwrap_or(text);
-        let (days, clock) = text.rsplit_once(' ').unwrap_or(("", text));
-        let kept =
-            INTERVAL_FIELDS.iter().rposition(|field| self.column.modifier >> 16 & field != 0).map_or(0, |at| at + 1);
-        let mut dropped = [days].into_iter().chain(clock.split(':')).skip(kept);
-        if clock.contains(':') && dropped.any(|field| field.contains(|digit| matches!(digit, '1'..='9'))) {
-            self.guesses.add(Doubt::CUT_TIME, "an interval that drops the smaller units of its values");
-        } else {
-            self.check_seconds(text);
-        }
+        in_utc(time).ok_or(Refused(
+            "it has no zone, and a time cannot be converted to UTC. Write it like `2026-12-31T10:00:00+01:00`, or give the column a zone",
+        ))
     }
 
     fn interval(&mut self, text: &str, is_list: bool) -> Result<String, Unwritten> {

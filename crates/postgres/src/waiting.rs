@@ -1,18 +1,19 @@
 //! The rows that wait to be sent. They get their columns only then, because a later row may show what a `None` stands for.
 
 use std::collections::hash_map::Entry;
-use std::collections::{BTreeSet, HashMap, HashSet};
+use std::collections::{HashMap, HashSet};
 
-use millpond_connector::doubt::Doubts;
+use millpond_connector::remedy::Term;
 use millpond_connector::sink::RecordView;
-use millpond_connector::{Doubt, Error, Result};
+use millpond_connector::{Error, Result};
 
+use crate::filled::Filled;
 use crate::mirror::with_named_key;
 use crate::options::Options;
 use crate::parts::{Part, Plan, Source, Target};
 use crate::rows::{NULL, note};
 use crate::table::Column;
-use crate::values::{self, Form, Guesses};
+use crate::values::{self, Form};
 
 /// Names of columns without a name, as in the key of a record. Postgres allows 1,600 columns.
 const WITHOUT_NAMES: &[u8] = &[0; 1600];
@@ -30,8 +31,7 @@ pub(crate) struct Waiting {
     known: Part,
     /// The records whose columns were [assumed](Plan::is_assumed), with the columns that their values got.
     assumed: HashMap<Part, Vec<usize>>,
-    /// The columns that the records of an upsert have filled since the start.
-    filled: BTreeSet<String>,
+    pub(crate) filled: Filled,
     /// A record that has fitted the table. While it still does, one that does not is at fault itself.
     pub(crate) fitting: Option<Part>,
 }
@@ -81,14 +81,14 @@ impl Waiting {
     }
 
     /// Removes all rows, and returns them for one `COPY` after the other.
-    pub(crate) fn take(&mut self, columns: &[Column], options: &Options, doubts: &Doubts) -> Result<Vec<Rows>> {
+    pub(crate) fn take(&mut self, columns: &[Column], options: &Options) -> Result<Vec<Rows>> {
         let runs = std::mem::take(&mut self.runs);
         self.clear();
         let (mut numbers, mut records, mut twins) = (HashMap::new(), Vec::new(), Vec::new());
         for Run { names, layout, rows, .. } in &runs {
             if let Entry::Vacant(number) = numbers.entry((names, layout)) {
                 let of_removal = layout.strip_prefix(&[note::layout::REMOVAL]);
-                let record = Part::of(names, of_removal.unwrap_or(layout));
+                let record = Part::of(names, of_removal.unwrap_or(layout), columns);
                 let (record, own) =
                     with_named_key(record, of_removal.is_some(), options).map_err(Error::configuration)?;
                 twins.push(own);
@@ -121,28 +121,17 @@ impl Waiting {
         })?;
         self.known = known;
         if options.upsert.is_some() {
-            self.filled.extend(plans.iter().flat_map(|plan| &plan.target.filled).map(|at| columns[*at].name.clone()));
-            for run in &runs {
-                let target = &mut plans[numbers[&(&run.names, &run.layout)]].target;
-                run.reset_skipped(target, columns, options, doubts);
-                run.doubt_omitted(target, columns, &self.filled, doubts)?;
+            let filled = plans.iter().flat_map(|plan| &plan.target.filled);
+            self.filled.columns.extend(filled.map(|at| columns[*at].name.clone()));
+            for ((_, layout), number) in &numbers {
+                reset_lacking(&mut plans[*number].target, layout, &self.filled, columns, options)?;
             }
         }
         let plan_of = |run: &Run| &plans[numbers[&(&run.names, &run.layout)]];
-        doubts.raise(
-            Doubt::UNTYPED_NONE,
-            runs.iter().filter(|run| plan_of(run).is_assumed).map(Run::count).sum(),
-            format_args!(
-                "a record has a None that may stand for one column of table {} or for several. Unless it is one, the values \
-                 after it get the wrong columns",
-                options.table
-            ),
-        )?;
         let assumed = records.into_iter().zip(&plans).filter(|(_, plan)| plan.is_assumed);
         let room = MOST_ASSUMED - self.assumed.len();
         self.assumed.extend(assumed.take(room).map(|((record, _), plan)| (record, plan.columns_of_values())));
         let mut copies: Vec<Rows> = Vec::new();
-        let mut guesses = vec![Guesses::default(); columns.len()];
         for run in &runs {
             let plan = plan_of(run);
             // In an upsert, the last of several rows with the same key counts, so their order must be kept.
@@ -151,9 +140,8 @@ impl Waiting {
                 copies.push((plan.target.clone(), Vec::new()));
                 copies.len() - 1
             });
-            run.write(plan, &options.table, columns, &mut guesses, &mut copies[at].1).map_err(Error::configuration)?;
+            run.write(plan, &options.table, columns, &mut copies[at].1).map_err(Error::configuration)?;
         }
-        guesses.iter().zip(columns).try_for_each(|(guesses, column)| guesses.raise(doubts, &column.name))?;
         if !plans.iter().any(|plan| plan.target.is_removal) {
             return Ok(copies);
         }
@@ -184,81 +172,50 @@ fn removals_first(copies: Vec<Rows>, places_of_key: impl Fn(&Target) -> Option<V
     kept.chunk_by(|(one, _), (other, _)| one == other).map(join).collect()
 }
 
+/// Lets an upsert reset the columns that its records lack: those that the sink has ever filled, and those of skipped fields.
+fn reset_lacking(
+    target: &mut Target,
+    layout: &[u8],
+    filled: &Filled,
+    columns: &[Column],
+    options: &Options,
+) -> Result<()> {
+    // The sink knows which columns a `None` can stand for, unless it has written rows without storing their columns.
+    target.unclear.retain(|at| filled.is_partial && !options.patches && !filled.columns.contains(&columns[*at].name));
+    if options.patches || target.is_removal {
+        return Ok(());
+    }
+    let skipped = layout.split(|letter| *letter == note::layout::SKIPPED).skip(1);
+    let is_lacking = |at: &usize| {
+        let Column { name, is_optional, is_generated, .. } = &columns[*at];
+        let is_ours = filled.columns.contains(name) || skipped.clone().any(|field| field == name.as_bytes());
+        is_ours && !is_optional && !is_generated && !target.filled.contains(at)
+    };
+    target.reset = (0..columns.len()).filter(is_lacking).collect();
+    if target.reset.is_empty() || options.is_mirror || !options.inherited.has_older_rows() {
+        return Ok(());
+    }
+    let names = Vec::from_iter(target.reset.iter().map(|at| format!("`{}`", columns[*at].name))).join(", ");
+    Err(Error::configuration(format!(
+        "cannot write to table {}: a record lacks {names}. An upsert resets such columns, but this directory may have kept their \
+         values before. To keep them, add {} to the sink. To reset them, name them in `optional_columns`",
+        options.table,
+        Term("patches()", "patches=True")
+    )))
+}
+
 impl Run {
-    fn skipped_fields(&self) -> impl Iterator<Item = &[u8]> {
-        self.layout.split(|letter| *letter == note::layout::SKIPPED).skip(1)
-    }
-
-    fn count(&self) -> u64 {
-        self.rows.iter().filter(|byte| **byte == b'\n').count() as u64
-    }
-
-    /// Raises a doubt for each column that other records have filled, and that keeps its value for these.
-    fn doubt_omitted(
-        &self,
-        target: &Target,
-        columns: &[Column],
-        filled: &BTreeSet<String>,
-        doubts: &Doubts,
-    ) -> Result<()> {
-        let is_kept = |(at, column): &(usize, &Column)| {
-            let is_set =
-                target.is_removal || column.is_optional || target.filled.contains(at) || target.reset.contains(at);
-            !is_set
-                && filled.contains(&column.name)
-                && !self.skipped_fields().any(|name| name == column.name.as_bytes())
-        };
-        columns.iter().enumerate().filter(is_kept).try_for_each(|(_, Column { name, .. })| {
-            let detail = format!("a record lacks column `{name}`, which keeps the value of an earlier one");
-            doubts.part(name).raise(Doubt::OMITTED_COLUMN, self.count(), detail)
-        })
-    }
-
-    /// Lets an upsert reset the columns of skipped fields, or else counts that they keep their values.
-    fn reset_skipped(&self, target: &mut Target, columns: &[Column], options: &Options, doubts: &Doubts) {
-        for at in
-            self.skipped_fields().filter_map(|name| columns.iter().position(|column| column.name.as_bytes() == name))
-        {
-            let (Column { name, is_optional, is_generated, .. }, is_set) =
-                (&columns[at], target.filled.contains(&at) || target.reset.contains(&at));
-            match doubts.part(name) {
-                _ if is_set || target.is_removal || *is_optional || *is_generated => {}
-                doubts if options.is_mirror || doubts.prevents(Doubt::SKIPPED_FIELD) => target.reset.push(at),
-                doubts => {
-                    doubts.note(
-                        Doubt::SKIPPED_FIELD,
-                        self.count(),
-                        format_args!("column `{name}` keeps its value, because a record skips its field"),
-                    );
-                }
-            }
-        }
-    }
-
-    fn write(
-        &self,
-        plan: &Plan,
-        table: &str,
-        columns: &[Column],
-        guesses: &mut [Guesses],
-        out: &mut Vec<u8>,
-    ) -> Result<(), String> {
+    fn write(&self, plan: &Plan, table: &str, columns: &[Column], out: &mut Vec<u8>) -> Result<(), String> {
         let targets = || plan.sources.iter().zip(plan.target.filled.iter().map(|at| &columns[*at]));
         let is_plain = |(source, column): (&Source, &Column)| {
-            matches!(source, Source::Value(_))
-                && column.form == Form::Plain
-                && !column.is_array
-                && column.scale.is_none()
+            matches!(source, Source::Value(_)) && column.form == Form::Plain && !column.is_array
         };
         let has_none = self.layout.contains(&note::layout::NONE);
         // A mirror can leave values out, or have them in another order.
         let values = self.names.iter().filter(|byte| **byte == 0).count();
         let is_whole = self.layout.is_empty() || plan.sources.iter().copied().eq((0..values).map(Source::Value));
-        let is_doubtful = self
-            .marks
-            .iter()
-            .any(|mark| matches!(mark.2, note::mark::MICROSECONDS | note::mark::LOSSY | note::mark::BYTES));
-        if !has_none && is_whole && !is_doubtful && targets().all(is_plain) {
+        let needs_check = self.marks.iter().any(|mark| matches!(mark.2, note::mark::MICROSECONDS | note::mark::BYTES));
+        if !has_none && is_whole && !needs_check && targets().all(is_plain) {
             out.extend_from_slice(&self.rows);
             return Ok(());
         }
@@ -276,20 +233,18 @@ impl Run {
             for (number, (source, column)) in targets().enumerate() {
                 out.extend((number > 0).then_some(b'\t'));
                 let refused = |why| format!("cannot write to column `{}` of table {table}: {why}", column.name);
-                let guesses = &mut guesses[plan.target.filled[number]];
                 match *source {
                     Source::Null => out.extend_from_slice(NULL),
                     Source::Delta(at) => {
                         let pair = [b"[", texts[at], b",", texts[at + 1], b"]"].concat();
-                        values::write(&pair, &[note::mark::LIST, note::mark::DELTA], column, guesses, out)
-                            .map_err(refused)?;
+                        values::write(&pair, &[note::mark::LIST, note::mark::DELTA], column, out).map_err(refused)?;
                     }
                     Source::Value(at) => {
                         letters.clear();
                         letters.extend(marks.clone().filter(|mark| usize::from(mark.1) == at).map(|mark| mark.2));
                         // Without a note, any value may be a list.
                         letters.extend(self.layout.is_empty().then_some(note::mark::LIST));
-                        values::write(texts[at], &letters, column, guesses, out).map_err(refused)?;
+                        values::write(texts[at], &letters, column, out).map_err(refused)?;
                     }
                 }
             }

@@ -97,13 +97,13 @@ pub(crate) fn patch(row: Option<&Datum>, patch: &[u8]) -> Result<Option<Datum>, 
     Ok(Some(attach(|py| {
         let call =
             || py.import("millpond._postgres")?.call_method1("patched", convert::list(py, arguments)?.to_tuple());
-        result_of(&mut Encoder::default(), &call().map_err(|error| failed(py, error, &[("row", row)]))?)
+        result_of(&mut Encoder::default(), &call().map_err(|error| failed(py, error, &[]))?)
     })?))
 }
 
 #[pyfunction]
-pub(crate) fn postgres_elements(column: &str, type_id: u32, text: &str) -> Option<Vec<Option<String>>> {
-    millpond::postgres::elements_of(&crate::doubts::here(), column, type_id, text)
+pub(crate) fn postgres_elements(_column: &str, type_id: u32, text: &str) -> Option<Vec<Option<String>>> {
+    millpond::postgres::elements_of(type_id, text)
 }
 
 #[pyfunction]

@@ -6,7 +6,7 @@
 
 mod memory;
 
-pub use crate::task::{Task, task_of_record_key};
+pub use crate::task::{Peers, Task, task_of_record_key};
 pub use memory::MemoryTasks;
 
 use std::collections::BTreeSet;

@@ -96,7 +96,6 @@ fn put_json(
     elements: &dyn Fn(&mut Row) -> Outcome<()>,
 ) -> Outcome<()> {
     let json = json.map_err(Mismatch::new)?;
-    let lossy = json.has_nan.then_some(mark::LOSSY);
     // The maps of a datum have an order of their own.
     let json = if names::is_datum(of) { json.text } else { json.into_sorted() };
     let json = String::from_utf8_lossy(&json);
@@ -109,7 +108,7 @@ fn put_json(
         }
         row.mark(row.text_mark(of).into_iter().chain([mark::LIST]).chain(list.letters()));
     }
-    row.mark([mark::NESTED].into_iter().chain(lossy));
+    row.mark([mark::NESTED]);
     escape(&json, row.column(name))
 }
 
@@ -244,12 +243,6 @@ impl Column<'_> {
     }
 }
 
-#[inline]
-fn is_long_number(text: &str) -> bool {
-    text.len() > f32::DIGITS as usize
-        && text.bytes().all(|byte| matches!(byte, b'0'..=b'9' | b'.' | b'-' | b'+' | b'e' | b'E'))
-}
-
 fn float_mark(number: f64) -> Option<u8> {
     match number {
         f64::INFINITY => Some(mark::INFINITY),
@@ -270,10 +263,7 @@ impl Visit for Column<'_> {
         });
         match scalar {
             Scalar::Null => self.null(about),
-            Scalar::Text(text) => {
-                self.row.mark(is_long_number(text).then_some(mark::DIGITS));
-                escape(text, self.row.column(self.name))?
-            }
+            Scalar::Text(text) => escape(text, self.row.column(self.name))?,
             Scalar::Bytes(bytes) => escape(&hex(bytes), self.row.column(self.name))?,
             _ => scalar.write_text(self.row.column(self.name)),
         }

@@ -32,12 +32,8 @@ pub(crate) mod mark {
     /// A text that stands for something else, such as an id or a variant, or a list of such things.
     pub(crate) const WORD: u8 = b'w';
     pub(crate) const BYTES: u8 = b'b';
-    /// A text or a decimal with more digits than every float keeps.
-    pub(crate) const DIGITS: u8 = b'9';
     /// Numbers are microseconds.
     pub(crate) const MICROSECONDS: u8 = b'm';
-    /// JSON has `null` for NaN or infinity.
-    pub(crate) const LOSSY: u8 = b'!';
     pub(crate) const LIST: u8 = b'l';
     /// The text is JSON that stands for a list or for a value with fields.
     pub(crate) const NESTED: u8 = b'{';

@@ -3,12 +3,13 @@
 use std::fmt;
 use std::sync::Arc;
 
-use millpond_connector::source::RecordRef;
+use millpond_connector::source::{RecordRef, WrongSetting};
 use millpond_connector::{BoxError, Error, ErrorKind, Result};
 use serde::de::DeserializeOwned;
 
 use super::change::{self, Change, Columns};
 use super::record::split_table;
+use super::text::Leniency;
 
 /// A change of one of several tables. On a stream, `of_table` picks and decodes those of one table.
 ///
@@ -28,6 +29,7 @@ struct Encoded {
     key: Vec<u8>,
     value: Vec<u8>,
     fed_ms: u64,
+    leniency: Leniency,
 }
 
 impl AnyChange {
@@ -49,10 +51,13 @@ impl AnyChange {
     /// [`Configuration`](ErrorKind::Configuration) if the source has no such table, and [`Program`](ErrorKind::Program) if the
     /// row is not an `R`.
     pub fn of<R: DeserializeOwned>(&self, table: &str) -> Result<Option<Change<R>>> {
-        let Encoded { tables, table: own, key, value, fed_ms } = &*self.0;
+        let Encoded { tables, table: own, key, value, fed_ms, leniency } = &*self.0;
         if own == table {
-            let unfit = |error| Error::new(ErrorKind::Program, format!("a row of table {table} does not fit: {error}"));
-            return change::decode_parts(key, value, *fed_ms).map(Some).map_err(unfit);
+            let unfit = |error: BoxError| {
+                let kind = if error.is::<WrongSetting>() { ErrorKind::Configuration } else { ErrorKind::Program };
+                Error::new(kind, format!("a row of table {table} does not fit: {error}"))
+            };
+            return change::decode_parts(key, value, *fed_ms, *leniency).map(Some).map_err(unfit);
         }
         match tables.iter().any(|other| other == table) {
             true => Ok(None),
@@ -87,6 +92,7 @@ pub(super) fn decode(record: &RecordRef<'_>, tables: &Arc<[String]>, is_list: bo
         key: key.into(),
         value: value.into(),
         fed_ms: change::fed_ms(record),
+        leniency: Leniency::of(record.legacy()),
     })))
 }
 

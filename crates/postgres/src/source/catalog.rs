@@ -5,7 +5,7 @@ use std::time::{Duration, Instant};
 
 use futures_util::TryStreamExt;
 use millpond_connector::source::OwnedRecord;
-use millpond_connector::{Doubt, Error, ErrorKind, Result};
+use millpond_connector::{Error, ErrorKind, Result};
 use postgres_protocol::escape::{escape_identifier, escape_literal};
 use tokio_postgres::{Row, SimpleQueryMessage};
 
@@ -39,9 +39,6 @@ pub(super) struct Table {
     /// What follows `FROM` in a query of its rows.
     pub(super) rows: String,
     pub(super) is_partitioned: bool,
-    pub(super) follows_rewrites: bool,
-    /// Other tables inherit from it, and its name has no `ONLY`.
-    pub(super) omits_children: bool,
     /// Begins the key of each record.
     pub(super) key_prefix: Vec<u8>,
     pub(super) publication: Version,
@@ -151,7 +148,7 @@ impl<'a> Server<'a> {
     }
 
     /// Describes the tables, and publishes them if all are usable. Reports a publication that blocks writes.
-    pub(super) fn tables(&self, handle: &Handle, is_start: bool) -> Result<Vec<Table>> {
+    pub(super) fn tables(&self, handle: &Handle) -> Result<Vec<Table>> {
         // Each table is unblocked even if an earlier one is refused.
         let tables: Vec<_> = self.source.tables.iter().map(|label| self.table(label, handle)).collect();
         let mut tables = tables.into_iter().collect::<Result<Vec<_>>>()?;
@@ -161,13 +158,6 @@ impl<'a> Server<'a> {
             {
                 return Err(table.refusal(&format!("is part of table {}. Name only one of them", tables[other].label)));
             }
-        }
-        for Table { label, .. } in tables.iter().filter(|table| is_start && table.omits_children) {
-            handle.doubts().raise(
-                Doubt::CHILD_TABLES,
-                1,
-                format_args!("table {label} has child tables, whose rows are not read"),
-            )?;
         }
         for table in &mut tables {
             table.publication = self.publish(table)?;
@@ -188,15 +178,13 @@ impl<'a> Server<'a> {
         let row = self.query(&what, &sql)?.pop().ok_or_else(|| table.refusal("does not exist"))?;
         (table.id, table.name, table.is_partitioned) = (row.get(0), row.get(1), row.get(2));
         table.rows = format!("{}{}", if table.is_partitioned { "" } else { "ONLY " }, table.name);
-        let follows = self.source.is_list || table.is_partitioned || handle.doubts().prevents(Doubt::REWRITTEN_ROWS);
-        table.follows_rewrites = self.source.follows_rewrites.unwrap_or(follows);
-        table.omits_children = !table.is_partitioned && plain == label && row.get(3);
+        let omits_children = !table.is_partitioned && plain == label && row.get(3);
         table.key_prefix = if self.source.is_list { table_field(label) } else { Vec::new() };
         let warning = self.unblock_writes(&table)?;
         warning.iter().for_each(|warning| handle.report_error(warning));
         let table = match (table.is_partitioned, plain != label) {
             (true, true) => Err(table.refusal("is partitioned, and has no rows of its own. Leave out ONLY")),
-            _ if table.omits_children && self.source.is_list => Err(table.refusal(&format!(
+            _ if omits_children => Err(table.refusal(&format!(
                 "has child tables, whose rows its primary key does not cover. To capture its own rows, name it `ONLY {label}`. \
                  Capture each child as a table of its own"
             ))),

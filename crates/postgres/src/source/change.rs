@@ -11,7 +11,7 @@ use serde_json::Value as Json;
 use tokio_postgres::types::Type;
 
 use super::record::{Field, Header, Kind, Value, fields};
-use super::text;
+use super::text::{self, Leniency};
 
 /// A change of a table whose rows are decoded as `R`.
 ///
@@ -117,7 +117,8 @@ impl fmt::Debug for Columns {
 }
 
 pub(super) fn decode<R: DeserializeOwned>(record: &RecordRef<'_>) -> Result<Change<R>, BoxError> {
-    decode_parts(record.key().unwrap_or_default(), record.value().unwrap_or_default(), fed_ms(record))
+    let (key, value) = (record.key().unwrap_or_default(), record.value().unwrap_or_default());
+    decode_parts(key, value, fed_ms(record), Leniency::of(record.legacy()))
 }
 
 /// Returns the time of a change that a test has fed.
@@ -129,11 +130,16 @@ pub(super) fn is_fed(value: &[u8]) -> bool {
     value.starts_with(b"{") || value == b"null"
 }
 
-pub(super) fn decode_parts<R: DeserializeOwned>(key: &[u8], value: &[u8], fed_ms: u64) -> Result<Change<R>, BoxError> {
+pub(super) fn decode_parts<R: DeserializeOwned>(
+    key: &[u8],
+    value: &[u8],
+    fed_ms: u64,
+    leniency: Leniency,
+) -> Result<Change<R>, BoxError> {
     if is_fed(value) {
         return Ok(Change { time_ms: fed_ms, ..fed(key, value)? });
     }
-    decode_with(key, value, |body| Ok(text::row(fields(body)?, &Json::Null)?))
+    decode_with(key, value, |body| text::row(fields(body)?, &Json::Null, leniency))
 }
 
 pub(super) fn decode_raw(key: &[u8], value: &[u8]) -> Result<Change<Columns>, BoxError> {
@@ -220,7 +226,7 @@ impl<R: Serialize + DeserializeOwned + Send + 'static> TableChange for Change<R>
                 );
             }
         }
-        Ok(text::row(fields, &before)?.ok_or(lacks)?)
+        Ok(text::row(fields, &before, Leniency::DECODED)?.ok_or(lacks)?)
     }
 }
 

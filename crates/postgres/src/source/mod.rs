@@ -74,8 +74,8 @@ type Handle = ReceiverHandle<OwnedRecord>;
 ///     .slot("billing_orders")
 ///     .publication("sales")
 ///     .skip_columns(["scan"])
-///     .on_data_loss(DataLoss::Stop)
-///     .follow_rewrites(true)
+///     .on_data_loss(DataLoss::Skip)
+///     .follow_rewrites(false)
 ///     .copy_range_rows(1_000)
 ///     .transaction_limit_bytes(gibibytes(1))
 ///     .statement_timeout(minutes(5))
@@ -87,12 +87,12 @@ pub struct PostgresSource {
     tables: Arc<[String]>,
     /// Whether records and the position name their tables.
     is_list: bool,
-    follows_rewrites: Option<bool>,
+    follows_rewrites: bool,
     resolves_domains: bool,
     slot: Option<String>,
     publication: Option<String>,
     skipped_columns: Vec<String>,
-    on_data_loss: Option<DataLoss>,
+    on_data_loss: DataLoss,
     range_rows: usize,
     transaction_limit_bytes: u64,
 }
@@ -107,14 +107,14 @@ impl PostgresSource {
         PostgresSource {
             tables: [table.clone()].into(),
             is_list: false,
-            follows_rewrites: None,
+            follows_rewrites: true,
             resolves_domains: false,
             // The receiver repeats attempts to connect, and reports each.
             options: Options { server_timeout: Duration::ZERO, ..Options::new(connection, table) },
             slot: None,
             publication: None,
             skipped_columns: Vec::new(),
-            on_data_loss: None,
+            on_data_loss: DataLoss::Stop,
             range_rows: 10_000,
             transaction_limit_bytes: 256 << 20,
         }
@@ -138,7 +138,7 @@ impl PostgresSource {
     pub fn tables<T: Into<String>>(connection: impl Into<String>, tables: impl IntoIterator<Item = T>) -> Self {
         let tables: Arc<[String]> = tables.into_iter().map(Into::into).collect();
         let single = Self::table(connection, tables.join(", "));
-        PostgresSource { tables, is_list: true, on_data_loss: Some(DataLoss::Stop), ..single }
+        PostgresSource { tables, is_list: true, ..single }
     }
 
     /// Names the replication slot: up to 63 lowercase letters, digits and underscores. Each source needs its own. Default:
@@ -166,18 +166,18 @@ impl PostgresSource {
         self
     }
 
-    /// What to do if changes are gone, for example with a lost slot. Default: [`DataLoss::Skip`], which reports the gap as an
-    /// error and copies the table again. After [`tables`](Self::tables) and in edition 2, the default is [`DataLoss::Stop`].
+    /// What to do if changes are gone, for example with a lost slot. Default: [`DataLoss::Stop`]. [`DataLoss::Skip`]
+    /// reports the gap as an error, and copies the table again.
     pub fn on_data_loss(mut self, policy: DataLoss) -> Self {
-        self.on_data_loss = Some(policy);
+        self.on_data_loss = policy;
         self
     }
 
     /// Whether to copy a table again when its rows change outside the log: by a new column with a default, a new type, a renamed
     /// value of an enum, or an attached, removed or truncated partition. No change is lost meanwhile. With `false`, the source
-    /// only reports it. Default: `true` in edition 2, for partitioned tables and after [`tables`](Self::tables), otherwise `false`.
+    /// only reports it. Default: `true`.
     pub fn follow_rewrites(mut self, follows: bool) -> Self {
-        self.follows_rewrites = Some(follows);
+        self.follows_rewrites = follows;
         self
     }
 
@@ -194,7 +194,7 @@ impl PostgresSource {
         self
     }
 
-    /// Maximum size of a transaction that stays in one batch. A larger one is the doubt `divided_transaction`. Default: 256 MiB, at most
+    /// Maximum size of a transaction that stays in one batch. A larger one is divided, which is an incident. Default: 256 MiB, at most
     /// 16 GiB. It also limits the memory for reading ahead in the log, after an update of a primary key that omits a large value.
     pub fn transaction_limit_bytes(mut self, bytes: u64) -> Self {
         self.transaction_limit_bytes = bytes.min(16 << 30);

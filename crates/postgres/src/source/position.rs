@@ -62,13 +62,13 @@ pub(super) struct TableState {
     pub(super) stale: Option<String>,
     /// The columns of the newest record.
     pub(super) columns: Vec<Column>,
-    pub(super) publication: Edition,
+    pub(super) publication: Revision,
     pub(super) survey: Survey,
 }
 
 /// A version of the publication's row in the catalog.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
-pub(super) struct Edition {
+pub(super) struct Revision {
     pub(super) xid: String,
     /// The owner, and the options that withhold no change.
     pub(super) settings: String,
@@ -158,7 +158,7 @@ impl Single {
             copied,
             ceiling,
             columns,
-            publication: Edition { xid: xid.into(), ..Edition::default() },
+            publication: Revision { xid: xid.into(), ..Revision::default() },
             survey: survey.unwrap_or_default(),
             ..TableState::default()
         };
@@ -212,7 +212,7 @@ mod tests {
             generation: 6,
             copied: Some(vec!["k".into()]),
             columns: vec![Column { name: "id".into(), type_id: 20, modifier: -1 }],
-            publication: Edition { xid: "7".into(), ..Edition::default() },
+            publication: Revision { xid: "7".into(), ..Revision::default() },
             ..TableState::default()
         };
         let with = |table| Position {

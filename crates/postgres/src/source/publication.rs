@@ -7,7 +7,7 @@ use millpond_connector::Result;
 use postgres_protocol::escape::{escape_identifier, escape_literal};
 
 use super::catalog::{Server, Table, tree};
-use super::position::Edition;
+use super::position::Revision;
 
 const PUBLISH_STORED: &str = "(publish_generated_columns = stored)";
 /// Begins the comment on a publication that a source has created or corrected.
@@ -18,20 +18,20 @@ const MARK: &str = "Managed by Millpond.";
 pub(super) struct Version {
     /// Of the publication, and of its entry for the table. Other ids mean that changes are missing.
     pub(super) ids: String,
-    pub(super) edition: Edition,
+    pub(super) revision: Revision,
     /// The places of the rows of all publications up to this one, ascending.
     places: Vec<i64>,
 }
 
 impl Version {
-    /// Returns whether the publication has had the same kinds of changes since an earlier edition.
+    /// Returns whether the publication has had the same kinds of changes since an earlier revision.
     ///
     /// The catalog keeps no history. But each update puts the row into the next place, so a second one leaves a place without a row.
     /// One update that has changed a harmless setting cannot have paused the publication and resumed it.
-    pub(super) fn continues(&self, earlier: &Edition) -> bool {
+    pub(super) fn continues(&self, earlier: &Revision) -> bool {
         let new = &self.places[self.places.partition_point(|place| *place <= earlier.last_place)..];
         let is_one_update = new.last().is_some_and(|own| own - earlier.last_place == new.len() as i64);
-        self.edition.xid == earlier.xid || self.edition.settings != earlier.settings && is_one_update
+        self.revision.xid == earlier.xid || self.revision.settings != earlier.settings && is_one_update
     }
 }
 
@@ -138,7 +138,7 @@ impl Server<'_> {
                 let what = cannot(&alter);
                 self.session.execute(&what, &format!("BEGIN; {alter}"))?;
                 let xmin = self.query_one(&what, "SELECT pg_current_xact_id()::xid::text")?;
-                let comment = escape_literal(&(correction(xmin.get(0)) + &publication.version.edition.xid));
+                let comment = escape_literal(&(correction(xmin.get(0)) + &publication.version.revision.xid));
                 self.session.execute(&what, &format!("COMMENT ON PUBLICATION {name} IS {comment}; COMMIT"))?;
                 tracing::warn!("{blocks}, so the source has run `{alter}`");
                 None
@@ -211,16 +211,16 @@ impl Server<'_> {
             let (comment, xmin): (&str, &str) = (row.get("comment"), row.get("xmin"));
             let (has_table, is_named): (bool, bool) = (row.get("has_table"), row.get("is_named"));
             let xid = comment.strip_prefix(&correction(xmin)).unwrap_or(xmin).to_owned();
-            let edition = Edition { xid, settings: row.get("settings"), last_place: row.get("last_place") };
+            let revision = Revision { xid, settings: row.get("settings"), last_place: row.get("last_place") };
             let is_plain = if self.source.is_list { is_named || !has_table } else { is_named && row.get("is_single") };
             Publication {
-                version: Version { ids: row.get("ids"), edition, places: row.get("places") },
+                version: Version { ids: row.get("ids"), revision, places: row.get("places") },
                 has_table,
                 is_via_root: row.get("pubviaroot"),
                 is_complete: has_table && row.get("is_complete"),
                 needs_identity: has_table && row.get("needs_identity"),
                 has_stored_columns: row.get("has_stored_columns"),
-                // Earlier releases wrote no comment.
+                // A publication with the default name need not have the comment.
                 is_own: is_plain
                     && row.get("is_owner")
                     && (comment.starts_with(MARK) || self.source.publication.is_none()),

@@ -4,7 +4,7 @@
 
 use millpond_connector::remedy::SKIP_LOSS;
 use millpond_connector::source::{DataLoss, OwnedRecord};
-use millpond_connector::{Doubt, Error, ErrorKind, Result};
+use millpond_connector::{Error, ErrorKind, Result};
 use postgres_protocol::escape::escape_identifier;
 
 use super::catalog::{Server, Table};
@@ -47,10 +47,9 @@ pub(super) fn resume(server: &Server<'_>, tables: &[Table], wire: &mut Wire, han
     let is_taken = position.lsn == Lsn(0) && server.is_slot_streaming()?;
     if slot.is_some() && (is_taken || position.slot != *name || position.system != system.id) {
         return Err(Error::configuration(format!(
-            "replication slot {name} exists, and this pipeline has not created it. If a source has read it under another name, give \
-             that name back or say that it was renamed, because a new slot copies all rows again. Otherwise choose another name with \
-             `slot`, or drop it if it \
-             is unused: SELECT pg_drop_replication_slot('{name}')"
+            "replication slot {name} exists, and this pipeline has not created it. If this source had another name, keep that name, \
+             or call renamed(old, new). A new slot copies all rows again, which existing state and sinks then count twice. If the \
+             slot is that of another pipeline, choose another name with `slot`. Drop it only if it is unused: SELECT pg_drop_replication_slot('{name}')"
         )));
     }
     let is_new = position.lsn == Lsn(0);
@@ -101,12 +100,9 @@ pub(super) fn resume(server: &Server<'_>, tables: &[Table], wire: &mut Wire, han
 
 /// Fails unless the program accepts gaps.
 fn report_gap(server: &Server<'_>, handle: &Handle, gap: &str) -> Result<()> {
-    if server.source.on_data_loss == Some(DataLoss::Stop) {
+    if server.source.on_data_loss == DataLoss::Stop {
         let what = format!("{gap}. To copy the table again, start with {SKIP_LOSS}");
         return Err(Error::new(ErrorKind::Restore, what));
-    }
-    if server.source.on_data_loss.is_none() {
-        handle.doubts().raise(Doubt::LOST_CHANGES, 1, gap)?;
     }
     // The number of lost changes is unknown.
     handle.report_loss(1, format_args!("{gap}. The table is copied again"));
@@ -128,7 +124,7 @@ pub(super) fn check_publication(
         report_gap(server, handle, &gap)?;
         state.stale = Some(gap);
     }
-    state.publication.clone_from(&table.publication.edition);
+    state.publication.clone_from(&table.publication.revision);
     Ok(())
 }
 
@@ -213,7 +209,7 @@ fn begin_copy(
     }
     (state.copied, state.ceiling, state.is_refresh, state.stale) = (Some(Vec::new()), None, false, None);
     state.identity.clone_from(&table.identity);
-    state.publication.clone_from(&table.publication.edition);
+    state.publication.clone_from(&table.publication.revision);
     state.survey = server.survey(table)?.survey;
     Ok(announcement)
 }

@@ -197,7 +197,7 @@ impl Server<'_> {
             {
                 cause = Some("its rows were rewritten");
             }
-            let is_repaired = table.follows_rewrites && (is_altered || table.is_partitioned && !has_toast);
+            let is_repaired = self.source.follows_rewrites && (is_altered || table.is_partitioned && !has_toast);
             match is_maintenance {
                 true => {}
                 false if is_repaired || !can_be_unlogged => cause = Some("its rows were rewritten"),

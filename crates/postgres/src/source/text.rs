@@ -1,16 +1,12 @@
 //! Converts values from Postgres's text format. The Rust type decides how, so domains and types of extensions work too.
 
-use std::any::type_name;
 use std::borrow::Cow;
 
-use millpond_connector::Doubt;
-use millpond_connector::codec::{self, Body, Fields, Shape};
-use millpond_connector::doubt::Doubts;
 use millpond_connector::json::Documents;
-use millpond_connector::rules::Rules;
-use millpond_connector::texts::{check_digits, check_rounding, is_too_fine};
+use millpond_connector::source::WrongSetting;
+use millpond_connector::{BoxError, Legacy};
 use serde::de::value::{MapAccessDeserializer, SeqDeserializer};
-use serde::de::{DeserializeOwned, DeserializeSeed, Error as _, IgnoredAny, IntoDeserializer, MapAccess, Visitor};
+use serde::de::{DeserializeOwned, DeserializeSeed, Error as _, IntoDeserializer, MapAccess, Visitor};
 use serde::{Deserializer, forward_to_deserialize_any};
 use serde_json::Value as Json;
 use tokio_postgres::types::{Kind, Type};
@@ -24,60 +20,61 @@ type Result<T> = std::result::Result<T, Error>;
 /// The server's own limit for an array.
 const DIMENSION_LIMIT: u32 = 6;
 
-/// Converts a row, with its omitted values from `before`. Returns `None` if `R` needs one that `before` lacks.
-pub(super) fn row<R: DeserializeOwned>(mut fields: Vec<Field<'_>>, before: &Json) -> Result<Option<R>> {
-    // The conversion ends at an omitted value, and must have checked the others by then.
-    fields.sort_by_key(|field| field.value == Value::Omitted);
-    // Only the type knows its aliases. It refuses a second column for a field.
-    let is_filled = |name: &str| {
-        let fields = &[&fields[..], &[Field { name, type_id: 0, value: Value::Null }]].concat();
-        let again = Documents::read(|documents| {
-            R::deserialize(MapAccessDeserializer::new(&mut Row {
-                fields,
-                before,
-                documents,
-                is_incomplete: false,
-                ignored: 0,
-            }))
-        });
-        again.is_err_and(|error| error.to_string().starts_with("duplicate field"))
-    };
-    Documents::read(|documents| {
-        let mut row = Row { fields: &fields, before, documents, is_incomplete: false, ignored: 0 };
-        match R::deserialize(MapAccessDeserializer::new(&mut row)) {
-            Err(_) if row.is_incomplete => Ok(None),
-            outcome => outcome
-                .and_then(|made| check_fields(Shape::of::<R>(), &fields, row.ignored, &is_filled).map(|()| Some(made))),
-        }
-    })
+const BITS: &str = "a number would take its bits as decimal digits. Read them into a String, and call from_str_radix";
+const MONEY: &str = "money is a text in the locale of the server. Read it into a String, or make the column a numeric";
+
+/// Conversions that otherwise fail, and that the replay of a committed batch must repeat.
+#[derive(Clone, Copy, Default)]
+pub(super) struct Leniency {
+    /// The bits `0101` are the number 101.
+    bits_as_digits: bool,
+    rounds_numbers: bool,
 }
 
-/// Raises a doubt for the fields that no column has filled. A column that was not ignored has filled one, perhaps under an alias.
-fn check_fields(shape: &Shape, columns: &[Field<'_>], ignored: usize, is_filled: &dyn Fn(&str) -> bool) -> Result<()> {
-    let codec::Type::Named(number) = shape.structure().root() else { return Ok(()) };
-    let Body::Struct(Fields::Named(fields)) = shape.structure().definition(*number) else { return Ok(()) };
-    let names = fields.iter().take_while(|_| columns.len() - ignored < fields.len()).map(|(name, _)| name);
-    let lacking = Vec::from_iter(names.filter(|name| columns.iter().all(|column| column.name != *name)));
-    let has_aliases = lacking.len() + columns.len() - ignored > fields.len();
-    lacking.into_iter().filter(|name| !has_aliases || !is_filled(name)).try_for_each(|name| {
-        let detail = format!("the table has no column for field {name}, which keeps its default");
-        Doubts::here().part(name).raise(Doubt::FIELD_WITHOUT_COLUMN, 1, detail).map_err(Error::custom)
+impl Leniency {
+    /// For the key and the patch of a row that has been decoded before.
+    pub(super) const DECODED: Leniency = Leniency { bits_as_digits: true, rounds_numbers: false };
+
+    pub(super) fn of(legacy: &Legacy) -> Leniency {
+        Leniency { bits_as_digits: legacy.is_committed, rounds_numbers: legacy.is_committed }
+    }
+}
+
+/// Converts a row, with its omitted values from `before`. Returns `None` if `R` needs one that `before` lacks.
+pub(super) fn row<R: DeserializeOwned>(
+    mut fields: Vec<Field<'_>>,
+    before: &Json,
+    leniency: Leniency,
+) -> std::result::Result<Option<R>, BoxError> {
+    // The conversion ends at an omitted value, and must have checked the others by then.
+    fields.sort_by_key(|field| field.value == Value::Omitted);
+    let row = Documents::read(|documents| {
+        let mut row = Row { fields: &fields, before, documents, leniency, is_incomplete: false };
+        match R::deserialize(MapAccessDeserializer::new(&mut row)) {
+            Err(_) if row.is_incomplete => Ok(None),
+            outcome => outcome.map(Some),
+        }
+    });
+    // An error of serde is only a text.
+    row.map_err(|error| match error.to_string() {
+        text if text.ends_with(BITS) => WrongSetting(text).into(),
+        _ => error.into(),
     })
 }
 
 /// Converts the value of one column.
 pub(super) fn value<T: DeserializeOwned>(field: Field<'_>) -> Result<T> {
-    Documents::read(|documents| T::deserialize(Reader(field, documents)))
+    Documents::read(|documents| T::deserialize(Reader(field, documents, Leniency::default())))
 }
 
 /// Converts a primary key: its value if it has one column, otherwise a tuple.
 pub(super) fn key<K: DeserializeOwned>(fields: Vec<Field<'_>>) -> Result<K> {
-    match fields[..] {
-        [field] => value(field),
-        _ => Documents::read(|documents| {
-            K::deserialize(SeqDeserializer::new(fields.iter().map(|field| Reader(*field, documents))))
-        }),
-    }
+    Documents::read(|documents| match fields[..] {
+        [field] => K::deserialize(Reader(field, documents, Leniency::DECODED)),
+        _ => K::deserialize(SeqDeserializer::new(
+            fields.iter().map(|field| Reader(*field, documents, Leniency::DECODED)),
+        )),
+    })
 }
 
 struct Row<'a> {
@@ -85,8 +82,7 @@ struct Row<'a> {
     before: &'a Json,
     documents: &'a Documents<'a>,
     is_incomplete: bool,
-    /// The number of columns without a field.
-    ignored: usize,
+    leniency: Leniency,
 }
 
 impl<'de> MapAccess<'de> for Row<'de> {
@@ -98,13 +94,11 @@ impl<'de> MapAccess<'de> for Row<'de> {
 
     fn next_value_seed<S: DeserializeSeed<'de>>(&mut self, seed: S) -> Result<S::Value> {
         let field = *self.fields.split_off_first().ok_or_else(|| Error::custom("the row has no more columns"))?;
-        self.ignored += usize::from(type_name::<S::Value>() == type_name::<IgnoredAny>());
+        let reader = Reader(field, self.documents, self.leniency);
         let value = match (field.value, self.before.get(field.name)) {
             (Value::Omitted, Some(before)) => seed.deserialize(before).map_err(Error::custom),
-            (Value::Omitted, None) => {
-                seed.deserialize(Reader(field, self.documents)).inspect_err(|_| self.is_incomplete = true)
-            }
-            _ => seed.deserialize(Reader(field, self.documents)),
+            (Value::Omitted, None) => seed.deserialize(reader).inspect_err(|_| self.is_incomplete = true),
+            _ => seed.deserialize(reader),
         };
         value.map_err(|error| Error::custom(format_args!("column {}: {error}", field.name)))
     }
@@ -129,7 +123,6 @@ impl<'a> Field<'a> {
 
     /// Returns the seconds and nanoseconds of an interval, as `TimeDelta` and `Duration` read them.
     fn interval(&self) -> Result<SeqDeserializer<std::array::IntoIter<i64, 2>, Error>> {
-        Rules::First.cannot_keep("an interval of Postgres can now be read as a duration");
         let parts = seconds_and_nanos(self.text()?).map(|parts| SeqDeserializer::new(parts.into_iter()));
         parts.ok_or_else(|| Error::custom("it is no interval of a fixed length. Read months and years into a String"))
     }
@@ -141,27 +134,22 @@ impl<'a> Field<'a> {
         Ok(if is_timestamp { text.replacen(' ', "T", 1).replace("+00", "Z").into() } else { text.into() })
     }
 
-    /// Returns the text for a field that is a number. Bits count as decimal digits, because stored keys depend on that.
-    fn digits(&self) -> Result<&'a str> {
-        let (name, text) = (self.name, self.text()?);
-        if self.is(&[Type::BIT, Type::VARBIT]) && text.len() > 1 {
-            Doubts::here()
-                .part(name)
-                .raise(
-                    Doubt::BITS_AS_DIGITS,
-                    1,
-                    format_args!("column {name} has bits, which a number takes as decimal digits"),
-                )
-                .map_err(Error::custom)?;
+    /// Returns the text for a field that is a number.
+    fn digits(&self, leniency: Leniency) -> Result<&'a str> {
+        match self.text()? {
+            text if text.len() > 1 && self.is(&[Type::BIT, Type::VARBIT]) && !leniency.bits_as_digits => {
+                Err(Error::custom(BITS))
+            }
+            _ if self.is(&[Type::MONEY]) => Err(Error::custom(MONEY)),
+            text => Ok(text),
         }
-        Ok(text)
     }
 
     /// Returns the ranges of a multirange such as `{[1,3),[5,7)}`. An array would have them in quotes.
     fn ranges(&self) -> Option<Vec<Option<String>>> {
         let inner = self.text().ok()?.strip_prefix('{')?.strip_suffix('}')?;
         let is_array = || Type::from_oid(self.type_id).is_some_and(|of| matches!(of.kind(), Kind::Array(_)));
-        if !inner.starts_with(['[', '(']) || is_array() || Rules::of_batch() < Rules::Second {
+        if !inner.starts_with(['[', '(']) || is_array() {
             return None;
         }
         let mut in_quotes = false;
@@ -184,14 +172,9 @@ impl<'a> Field<'a> {
 
 /// Divides an array or a multirange into its elements.
 #[doc(hidden)]
-pub fn elements_of(doubts: &Doubts, name: &str, type_id: u32, text: &str) -> Option<Vec<Option<String>>> {
-    let has_boxes = type_id == Type::BOX_ARRAY.oid() && Rules::of_batch() >= Rules::Second;
-    let ranges = Field { name, type_id, value: Value::Text(text) }.ranges();
-    let elements = ranges.or_else(|| elements(text, if has_boxes { ';' } else { ',' }))?;
-    if text.starts_with('[') {
-        doubts.part(name).note(Doubt::ARRAY_BOUNDS, 1, format_args!("an array in column {name} does not begin at 1"));
-    }
-    Some(elements)
+pub fn elements_of(type_id: u32, text: &str) -> Option<Vec<Option<String>>> {
+    let ranges = Field { name: "", type_id, value: Value::Text(text) }.ranges();
+    ranges.or_else(|| elements(text, if type_id == Type::BOX_ARRAY.oid() { ';' } else { ',' }))
 }
 
 /// Divides an array such as `{1,NULL,"a b"}` into its elements. Inner arrays stay as they are.
@@ -225,7 +208,7 @@ fn elements(array: &str, delimiter: char) -> Option<Vec<Option<String>>> {
 }
 
 /// Deserializes a field, with all digits of the numbers in its JSON.
-struct Reader<'a>(Field<'a>, &'a Documents<'a>);
+struct Reader<'a>(Field<'a>, &'a Documents<'a>, Leniency);
 
 /// Passes a call on to a parser of the field's JSON.
 macro_rules! json {
@@ -233,7 +216,7 @@ macro_rules! json {
         let text = $reader.0.text()?;
         let mut parser = serde_json::Deserializer::from_reader(text.as_bytes());
         let watched = $reader.1.watch(text, &mut parser);
-        if Rules::of_batch() < Rules::Second {
+        if $reader.2.rounds_numbers {
             serde_json::from_str(text).and_then(|json: Json| json.$method($($argument),*)).map_err(Error::custom)
         } else {
             watched.$method($($argument),*).and_then(|value| parser.end().map(|()| value).map_err(Error::custom))
@@ -245,14 +228,9 @@ macro_rules! numbers {
     ($($method:ident $visit:ident $type:ident $(unless $overflows:ident)?),*) => {$(
         fn $method<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value> {
             let invalid = |error| Error::custom(format_args!("it does not fit {}: {error}", stringify!($type)));
-            let digits = self.0.digits()?;
+            let digits = self.0.digits(self.2)?;
             let number = digits.parse::<$type>().map_err(invalid)?;
-            $(if self.0.is(&[Type::INT4, Type::INT8]) {
-                check_rounding(digits.parse().ok(), $type::MANTISSA_DIGITS).map_err(Error::custom)?;
-            } else if self.0.is(&[Type::NUMERIC]) && number.is_finite() {
-                check_digits(digits, $type::MANTISSA_DIGITS).map_err(Error::custom)?;
-            }
-            if number.$overflows() && digits.contains(char::is_numeric) && Rules::of_batch() >= Rules::Second {
+            $(if number.$overflows() && digits.contains(char::is_numeric) && !self.2.rounds_numbers {
                 return Err(Error::custom(concat!("it is too large for ", stringify!($type), ". Read it into a String")));
             })?
             visitor.$visit(number)
@@ -293,11 +271,8 @@ impl<'de> Deserializer<'de> for Reader<'_> {
     }
 
     fn deserialize_str<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value> {
-        let text = self.0.string()?;
-        if self.0.is(&[Type::NUMERIC]) && is_too_fine(&text, &visitor) {
-            Doubt::CUT_DECIMAL.raise("a `Decimal` has only 28 digits").map_err(Error::custom)?;
-        }
-        visitor.visit_str(&text)
+        let value = visitor.visit_str(&self.0.string()?);
+        value.map_err(|error| if self.0.is(&[Type::MONEY]) { Error::custom(MONEY) } else { error })
     }
 
     fn deserialize_string<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value> {
@@ -328,15 +303,14 @@ impl<'de> Deserializer<'de> for Reader<'_> {
         if self.0.is_json() || text.ends_with(']') {
             return json!(self.deserialize_seq(visitor));
         }
-        let elements = elements_of(&Doubts::here(), self.0.name, self.0.type_id, text)
-            .ok_or_else(|| Error::custom("it is not an array"))?;
+        let elements = elements_of(self.0.type_id, text).ok_or_else(|| Error::custom("it is not an array"))?;
         let is_nested = text.ends_with("}}");
         let type_id = match Type::from_oid(self.0.type_id).as_ref().map(Type::kind) {
             Some(Kind::Array(element)) if !is_nested => element.oid(),
             _ => self.0.type_id,
         };
         let values = elements.iter().map(|element| element.as_deref().map_or(Value::Null, Value::Text));
-        SeqDeserializer::new(values.map(|value| Reader(Field { name: self.0.name, type_id, value }, self.1)))
+        SeqDeserializer::new(values.map(|value| Reader(Field { name: self.0.name, type_id, value }, self.1, self.2)))
             .deserialize_any(visitor)
     }
 
@@ -408,9 +382,9 @@ mod tests {
     }
 
     #[test]
-    fn a_key_of_bits_is_the_number_that_released_versions_have_stored() {
+    fn bits_are_no_number_except_in_a_stored_key() {
         let field = Field { name: "id", type_id: Type::BIT.oid(), value: Value::Text("0101") };
-        assert_eq!((key::<u8>(vec![field]).unwrap(), read(&Type::VARBIT_ARRAY, "{11}")), (101, Some([11.0])));
+        assert_eq!((key::<u8>(vec![field]).unwrap(), read::<[f64; 1]>(&Type::VARBIT_ARRAY, "{11}")), (101, None));
     }
 
     #[test]
@@ -422,9 +396,10 @@ mod tests {
     }
 
     #[test]
-    fn an_array_that_does_not_begin_at_one_is_a_doubt() {
-        let doubts = |text| Doubts::here().watch(|| Ok(read::<Vec<i32>>(&Type::INT4_ARRAY, text))).1.len();
-        assert_eq!(["{7,8}", "[0:1]={7,8}"].map(doubts), [0, 1]);
+    fn a_list_has_no_bounds_and_a_float_gets_the_nearest_value() {
+        assert_eq!(read(&Type::INT4_ARRAY, "[0:1]={7,8}"), Some([7, 8]));
+        assert_eq!(read(&Type::INT8, "9007199254740993"), Some(9_007_199_254_740_992.0));
+        assert_eq!(read(&Type::NUMERIC, "0.50000000000000000000000000000000001"), Some(0.5));
     }
 
     #[test]

@@ -68,19 +68,20 @@ fn truncate_removes_the_rows_before_it_and_keeps_those_after_it() {
 #[test]
 fn a_schema_change_is_reported_once_and_a_row_that_no_longer_fits_stops_the_pipeline() {
     let shop = Shop::with("");
-    let running = shop.copied(shop.source());
+    let source = || shop.source().follow_rewrites(false);
+    let running = shop.copied(source());
     shop.sql("ALTER TABLE orders ADD code varchar(5), DROP note; INSERT INTO orders VALUES (1)");
     let text =
         "the schema of table orders has changed: it has lost column note text, gained column code character varying(5)";
     shop.await_error(text);
     shop.stop(running);
     shop.sql("INSERT INTO orders VALUES (2)");
-    let running = shop.start(shop.source());
+    let running = shop.start(source());
     shop.await_change(&running, "insert 2");
     assert_eq!(shop.changes()[2..], [text, "insert 1", "insert 2"]);
     shop.stop(running);
     shop.sql("ALTER TABLE orders ALTER version TYPE text; INSERT INTO orders VALUES (3, 'three')");
-    assert_says(&shop.refusal(shop.source()), "column version: it does not fit i64");
+    assert_says(&shop.refusal(source()), "column version: it does not fit i64");
 }
 
 #[test]
@@ -88,8 +89,8 @@ fn a_transaction_above_the_limit_is_reported_and_complete() {
     let shop = Shop::with("ALTER TABLE orders ADD padding text");
     let running = shop.copied(shop.source().transaction_limit_bytes(1000));
     shop.sql("INSERT INTO orders SELECT generate_series(1, 5), 0, '', repeat('x', 1000000)");
-    shop.await_error("exceeds transaction_limit_bytes(1000)");
     shop.await_change(&running, "insert 5");
+    assert!(running.doubts().iter().any(|one| one.doubt == millpond::Doubt::DIVIDED_TRANSACTION));
     assert_eq!(shop.batches::<Change<Order>>("changes").concat().len(), 2 + 5);
 }
 

@@ -19,7 +19,7 @@ fn after_a_lost_slot_the_table_is_copied_again_and_only_differences_are_emitted(
     let position = shop.of_slot("confirmed_flush_lsn");
     shop.of_slot("pg_drop_replication_slot(slot_name)");
     shop.sql(UNSEEN);
-    let refusal = shop.refusal(shop.source().on_data_loss(DataLoss::Stop));
+    let refusal = shop.refusal(shop.source());
     let gap = refusal.split_once("is gone. The changes of table orders from log position ").expect(&refusal).1;
     let words: Vec<&str> = gap.split(' ').collect();
     assert_eq!(
@@ -27,7 +27,7 @@ fn after_a_lost_slot_the_table_is_copied_again_and_only_differences_are_emitted(
         "t"
     );
 
-    let running = shop.start(shop.source().copy_range_rows(4));
+    let running = shop.start(shop.skipping().copy_range_rows(4));
     shop.await_error("are lost. The table is copied again");
     shop.await_change(&running, "copied 21");
     shop.stop(running);
@@ -48,7 +48,7 @@ fn a_slot_that_fell_behind_is_named_with_its_gap() {
         shop.sql("SELECT pg_reload_conf(), pg_switch_wal(); CHECKPOINT");
         shop.of_slot("wal_status") == "lost"
     });
-    let running = shop.start(shop.source());
+    let running = shop.start(shop.skipping());
     assert_says(
         &shop.await_error("fell behind"),
         "(max_slot_wal_keep_size). The changes of table orders from log position 0/",
@@ -67,7 +67,7 @@ fn a_failover_to_a_standby_that_was_behind_is_named_and_repaired() {
     let standby = Arc::new(PostgresServer::replica_of(link.port()).unwrap());
     let (ports, database) = (format!("{},{}", standby.port(), shop.server.port()), &shop.database);
     let both = format!("host=127.0.0.1,127.0.0.1 port={ports} user=postgres dbname={database}");
-    let running = shop.copied(PostgresSource::table(both, "orders"));
+    let running = shop.copied(PostgresSource::table(both, "orders").on_data_loss(DataLoss::Skip));
     link.set_silent(true);
     shop.sql(UNSEEN);
     shop.await_change(&running, "insert 21");
@@ -107,7 +107,7 @@ fn silence_a_crash_and_a_promotion_that_keeps_the_slot_lose_and_repeat_nothing()
 #[test]
 fn a_replaced_table_a_change_without_the_key_and_a_paused_publication_are_gaps() {
     let shop = Shop::with(ROWS);
-    let running = shop.copied(shop.source());
+    let running = shop.copied(shop.skipping());
     let publish = format!("ALTER PUBLICATION {} ADD TABLE orders", shop.database);
     shop.sql(&format!("DROP TABLE orders; {CREATE}; INSERT INTO orders VALUES (50, 1), (60, 2); {publish}"));
     shop.await_error("or its publication was replaced");
@@ -150,8 +150,8 @@ fn a_table_that_leaves_its_publication_and_returns_has_a_gap() {
         let source = || shop.source().publication("wide");
         shop.stop(shop.copied(source()));
         sql(format!("{leave}; COMMIT; {UNSEEN}; COMMIT; {come_back}"));
-        assert_says(&shop.refusal(source().on_data_loss(DataLoss::Stop)), "out of the publication for a while");
-        let running = shop.start(source());
+        assert_says(&shop.refusal(source()), "out of the publication for a while");
+        let running = shop.start(source().on_data_loss(DataLoss::Skip));
         shop.await_change(&running, "copied 21");
         shop.stop(running);
         shop.of_slot("pg_drop_replication_slot(slot_name)");
@@ -161,7 +161,7 @@ fn a_table_that_leaves_its_publication_and_returns_has_a_gap() {
 #[test]
 fn maintenance_of_a_table_in_a_publication_of_its_schema_is_no_gap() {
     let shop = Shop::with(&format!("{ROWS}; CREATE PUBLICATION wide FOR TABLES IN SCHEMA public"));
-    let source = || shop.source().publication("wide").on_data_loss(DataLoss::Stop);
+    let source = || shop.source().publication("wide");
     shop.stop(shop.copied(source()));
     let others =
         "CREATE SCHEMA more; ALTER PUBLICATION wide ADD TABLES IN SCHEMA more; GRANT SELECT ON orders TO PUBLIC";

@@ -1,7 +1,7 @@
 //! Change data capture against real servers. `psql` writes the tables and judges the results.
 //!
 //! - `support` has the database and the pipeline that most tests share
-//! - `changes`, `moves`, `copy` and `types` check the records, and `gaps`, `doubts` and `access` what can go wrong
+//! - `changes`, `moves`, `copy` and `types` check the records, and `gaps` and `access` what can go wrong
 //! - `partitions` and `several` check more than one relation, and `unlogged` what the log does not show
 //! - `writable` checks that the application can still write its table
 //! - `tables` checks joins, also in a cluster
@@ -10,10 +10,7 @@
 mod access;
 mod changes;
 mod copy;
-mod doubts;
 mod gaps;
-#[path = "../../../../tests/doubts/harness.rs"]
-mod harness;
 mod killed;
 mod moves;
 mod partitions;

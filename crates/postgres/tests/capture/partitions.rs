@@ -1,7 +1,5 @@
 //! Partitioned tables.
 
-use millpond::source::DataLoss;
-
 use crate::support::{Shop, assert_says};
 
 /// Two levels, and a partition with another order of columns.
@@ -34,7 +32,7 @@ fn the_changes_of_all_partitions_are_those_of_one_table() {
 #[test]
 fn rows_that_come_or_go_with_their_partition_are_followed_and_no_change_is_lost() {
     let shop = Shop::with(PARTITIONED);
-    let source = || shop.source().on_data_loss(DataLoss::Stop).copy_range_rows(2);
+    let source = || shop.source().copy_range_rows(2);
     shop.stop(shop.copied(source()));
     let attach = "ALTER TABLE orders ATTACH PARTITION high FOR VALUES FROM (100) TO (200)";
     for (id, sql) in (10..).zip([
@@ -62,7 +60,7 @@ fn a_partition_that_cannot_be_captured_is_named_and_stays_writable() {
     assert_says(&shop.refusal(shop.source().publication("root")), "publish_via_partition_root");
     shop.stop(shop.copied(shop.source()));
     shop.sql("DROP PUBLICATION root; ALTER TABLE leaf SET UNLOGGED; DELETE FROM leaf; ALTER TABLE leaf SET LOGGED");
-    assert_says(&shop.refusal(shop.source().on_data_loss(DataLoss::Stop)), "out of the publication for a while");
+    assert_says(&shop.refusal(shop.source()), "out of the publication for a while");
     shop.sql("ALTER TABLE leaf REPLICA IDENTITY NOTHING");
     assert_says(&shop.refusal(shop.source()), "has the partition leaf, which does not log its primary key");
     shop.sql("UPDATE orders SET version = 1");

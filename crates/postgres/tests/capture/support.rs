@@ -8,13 +8,12 @@ use std::sync::{Arc, LazyLock, Mutex};
 use millpond::listen::{ReceiverInfo, StreamingListener};
 use millpond::postgres::{Change, ChangeKind};
 use millpond::prelude::*;
+use millpond::source::DataLoss;
 use millpond::{Difference, MaterializedTable};
 use millpond_chaos::{LIMIT, PostgresServer, wait_until};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use tempfile::TempDir;
-
-use crate::harness::Way;
 
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub(crate) struct Order {
@@ -76,12 +75,8 @@ pub(crate) fn table(changes: DStream<'_, Change<Order>>) -> MaterializedTable<'_
 }
 
 pub(crate) fn open(place: &Path, source: PostgresSource, errors: Errors) -> StreamingContext {
-    open_with(Way::Without, place, source, errors)
-}
-
-pub(crate) fn open_with(way: Way, place: &Path, source: PostgresSource, errors: Errors) -> StreamingContext {
     let builder = StreamingContext::builder("shop").directory(place.join("pond")).listener(errors).partitions(2);
-    let context = way.apply(builder).batch_interval(milliseconds(200)).checkpoint_interval(seconds(1)).open(|graph| {
+    let context = builder.batch_interval(milliseconds(200)).checkpoint_interval(seconds(1)).open(|graph| {
         let changes = graph.source("orders", source.changes::<Order>().restart_delay(milliseconds(200)));
         changes.clone().sink("changes", FileSink::json(place.join("changes")));
         table(changes).differences().sink("differences", FileSink::json(place.join("differences")));
@@ -115,6 +110,11 @@ impl Shop {
 
     pub(crate) fn source(&self) -> PostgresSource {
         PostgresSource::table(self.connection(), "orders").slot(&self.database)
+    }
+
+    /// Returns a source that copies the table again after a gap.
+    pub(crate) fn skipping(&self) -> PostgresSource {
+        self.source().on_data_loss(DataLoss::Skip)
     }
 
     pub(crate) fn start(&self, source: PostgresSource) -> Running {

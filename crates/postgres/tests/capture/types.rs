@@ -5,7 +5,7 @@ use millpond::prelude::*;
 use millpond::source::{TableChange, TableEdit};
 use serde::Deserialize;
 
-use crate::support::{Order, Shop, until};
+use crate::support::{Order, Shop, assert_says, until};
 
 #[derive(Debug, PartialEq, Deserialize)]
 enum Mood {
@@ -77,6 +77,18 @@ fn a_key_of_several_columns_is_a_tuple_and_is_compared_in_its_collation() {
 }
 
 #[test]
+fn bits_and_money_are_no_numbers() {
+    for (column, advice) in
+        [("bit(4) DEFAULT '0101'", "from_str_radix"), ("money DEFAULT 5", "make the column a numeric")]
+    {
+        let shop = Shop::with(&format!(
+            "ALTER TABLE orders DROP version, ADD version {column}; INSERT INTO orders VALUES (1)"
+        ));
+        assert_says(&shop.refusal(shop.source()), advice);
+    }
+}
+
+#[test]
 fn nan_in_an_omitted_array_does_not_become_null() {
     // The omitted column `a` of type 1022, float8[].
     let patch = b"\x01\0\0\0a\xfe\x03\0\0\x01";
@@ -87,7 +99,6 @@ fn nan_in_an_omitted_array_does_not_become_null() {
 
 #[test]
 fn numbers_in_json_keep_their_digits_or_are_refused() {
-    use millpond_connector::rules::Rules;
     use rust_decimal::Decimal;
     use serde_json::{Value, json};
 
@@ -106,7 +117,6 @@ fn numbers_in_json_keep_their_digits_or_are_refused() {
     let amounts = [Decimal::MAX, amount, amount + Decimal::ONE];
     assert_eq!(read(jsonb_array, &format!("{{{}}}", amounts.map(|amount| amount.to_string()).join(","))), Ok(amounts));
     assert!(read::<Value>(jsonb, &paid).unwrap_err().contains("would lose digits"));
-    assert_eq!(Rules::First.apply(|| read::<Value>(jsonb, &paid)).0, Ok(serde_json::from_str(&paid).unwrap()));
     assert_eq!(read(jsonb, "1500000000000000000000000"), Ok(json!(1.5e24)));
     assert_eq!(read(interval, "P1DT-0.5S"), Ok(milliseconds(86_399_500)));
     assert!(read::<Duration>(interval, "P1M").unwrap_err().contains("months"));

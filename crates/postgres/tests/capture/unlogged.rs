@@ -2,6 +2,7 @@
 
 use millpond::prelude::*;
 use millpond::source::DataLoss;
+use millpond_chaos::LIMIT;
 
 use crate::support::{Shop, assert_says, until};
 
@@ -11,17 +12,16 @@ const ENUM: &str = "CREATE TYPE state AS ENUM ('new'); CREATE DOMAIN wrapped AS 
 const RENAME: &str = "ALTER TYPE state RENAME VALUE 'new' TO 'open'";
 
 #[test]
-fn a_new_child_table_is_a_doubt_unless_only_the_own_rows_are_wanted() {
+fn a_new_child_table_stops_the_source_unless_only_the_own_rows_are_wanted() {
     let shop = Shop::with(ROWS);
     let source = |table| PostgresSource::table(shop.connection(), table);
     let running = shop.copied(source("orders"));
     shop.sql("CREATE TABLE child () INHERITS (orders)");
-    until("the doubt", || running.doubts().iter().any(|raised| raised.doubt == Doubt::CHILD_TABLES));
-    running.stop_gracefully().unwrap();
+    assert_says(&running.await_termination_for(LIMIT).unwrap_err().to_string(), "name it `ONLY orders`");
+    drop(running);
     shop.sql("DELETE FROM orders WHERE id = 2");
     let running = shop.start(source("ONLY orders"));
     shop.await_change(&running, "delete 2");
-    assert_eq!(running.doubts(), []);
 }
 
 #[test]
@@ -29,7 +29,7 @@ fn a_renamed_value_of_an_enum_is_a_schema_change() {
     let shop = Shop::with(&format!("{ROWS}; {ENUM}"));
     shop.stop(shop.copied(shop.source()));
     shop.sql(RENAME);
-    let _running = shop.start(shop.source());
+    let _running = shop.start(shop.source().follow_rewrites(false));
     shop.await_error("follow_rewrites");
     until("the record", || shop.changes().len() == 5);
     assert_says(&shop.changes()[4], "rows of table orders have changed outside the log");
@@ -40,14 +40,14 @@ fn a_generated_column_that_becomes_an_ordinary_one_has_changed_the_rows() {
     let shop = Shop::with(&format!("{ROWS}; ALTER TABLE orders ADD twice bigint GENERATED ALWAYS AS (id * 2) STORED"));
     shop.stop(shop.copied(shop.source()));
     shop.sql("ALTER TABLE orders ALTER twice DROP EXPRESSION");
-    let _running = shop.start(shop.source());
+    let _running = shop.start(shop.source().follow_rewrites(false));
     shop.await_error("follow_rewrites");
 }
 
 #[test]
 fn a_new_owner_of_the_publication_is_no_gap_and_hides_none() {
     let shop = Shop::with(&format!("{ROWS}; CREATE ROLE heir SUPERUSER"));
-    let source = || shop.source().publication("p").on_data_loss(DataLoss::Stop);
+    let source = || shop.source().publication("p");
     shop.stop(shop.copied(source()));
     shop.sql("DELETE FROM orders WHERE id = 2; ALTER PUBLICATION p OWNER TO heir");
     shop.catch_up(source(), 3);
@@ -67,7 +67,7 @@ fn a_publication_that_had_another_name_for_a_while_is_a_gap() {
     let shop = Shop::with(ROWS);
     shop.stop(shop.copied(shop.source().publication("p")));
     shop.sql("ALTER PUBLICATION p RENAME TO q; INSERT INTO orders VALUES (3); ALTER PUBLICATION q RENAME TO p");
-    shop.await_change(&shop.start(shop.source().publication("p")), "copied 3");
+    shop.await_change(&shop.start(shop.skipping().publication("p")), "copied 3");
 }
 
 #[test]
@@ -78,7 +78,7 @@ fn a_truncate_in_the_backlog_does_not_hide_set_unlogged() {
     for (note, first, second) in [("varchar(9)", truncate, unlogged), ("text", unlogged, truncate)] {
         let shop =
             Shop::with(&format!("ALTER TABLE orders ALTER note TYPE {note}; CREATE PUBLICATION p FOR ALL TABLES"));
-        let source = || shop.source().publication("p").on_data_loss(DataLoss::Stop);
+        let source = || shop.source().publication("p");
         shop.stop(shop.copied(source()));
         shop.sql(truncate);
         shop.catch_up(source(), 6);
@@ -88,9 +88,9 @@ fn a_truncate_in_the_backlog_does_not_hide_set_unlogged() {
 }
 
 #[test]
-fn with_follow_rewrites_only_statements_that_change_rows_cause_a_copy() {
+fn only_statements_that_change_rows_cause_a_copy() {
     let shop = Shop::with(&format!("{ROWS}; {ENUM}"));
-    let source = || shop.source().follow_rewrites(true).on_data_loss(DataLoss::Stop);
+    let source = || shop.source();
     shop.stop(shop.copied(source()));
     let harmless = "ALTER TYPE state ADD VALUE 'more'; ALTER TABLE orders ADD extra state, ALTER version SET DEFAULT 1;
                     CLUSTER orders USING orders_pkey";

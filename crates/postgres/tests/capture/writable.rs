@@ -3,7 +3,6 @@
 use std::sync::{Arc, LazyLock};
 
 use millpond::prelude::*;
-use millpond::source::DataLoss;
 use millpond_chaos::{LIMIT, PostgresServer};
 
 use crate::support::{SETTINGS, Shop, assert_says, until};
@@ -98,10 +97,10 @@ fn a_start_unblocks_an_unusable_table_that_an_earlier_release_has_published() {
 }
 
 #[test]
-fn the_publication_of_an_earlier_release_is_corrected_without_a_gap() {
+fn a_publication_without_the_comment_is_corrected_without_a_gap() {
     let shop = shop(&[STORED]);
     publish_plainly(&shop);
-    let source = shop.source().on_data_loss(DataLoss::Stop);
+    let source = shop.source();
     shop.stop(shop.copied(source.clone()));
     shop.sql(&format!("{FULL}; INSERT INTO orders VALUES (3)"));
     assert!(!is_writable(&shop));
@@ -122,7 +121,7 @@ fn the_publication_of_an_earlier_release_is_corrected_without_a_gap() {
 fn a_running_source_drops_its_publication_when_that_begins_to_block_writes() {
     let shops = [(shop(&[FULL]), VIRTUAL), (Shop::with("INSERT INTO orders VALUES (1), (2)"), NOTHING)];
     for (shop, statement) in shops {
-        let source = shop.source().publication("Its 'own'");
+        let source = shop.skipping().publication("Its 'own'");
         let running = shop.copied(source.clone());
         shop.sql(statement);
         assert_says(&running.await_termination_for(LIMIT).unwrap_err().to_string(), "so the source has dropped it");

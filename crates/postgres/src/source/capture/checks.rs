@@ -1,6 +1,6 @@
 //! Looks at the catalog from time to time, and acts on what the log does not show.
 
-use millpond_connector::{Doubt, Result};
+use millpond_connector::Result;
 
 use super::Capture;
 use crate::source::record::Kind;
@@ -9,8 +9,8 @@ use crate::source::{retry, slot};
 
 impl Capture<'_> {
     pub(super) fn check(&mut self) -> Result<()> {
-        for (at, now) in self.server.tables(self.handle, false)?.iter().enumerate() {
-            if now.identity != self.tables[at].identity || now.omits_children && !self.tables[at].omits_children {
+        for (at, now) in self.server.tables(self.handle)?.iter().enumerate() {
+            if now.identity != self.tables[at].identity {
                 return Err(retry(format!("the definition of table {} has changed", now.label)));
             }
             slot::check_publication(self.server, now, &mut self.group.position.tables[at], self.handle)?;
@@ -74,13 +74,10 @@ impl Capture<'_> {
         }
         let table = &self.tables[at];
         let text = format!("rows of table {} have changed outside the log: {cause}", table.label);
-        if table.follows_rewrites {
+        if self.server.source.follows_rewrites {
             tracing::warn!("{text}. The table is copied again");
             self.group.position.tables[at].stale.get_or_insert(text);
             return Ok(());
-        }
-        if self.server.source.follows_rewrites.is_none() {
-            self.handle.doubts().raise(Doubt::REWRITTEN_ROWS, 1, &text)?;
         }
         self.handle.report_error(format_args!(
             "{text}. The pipeline keeps their old values. To copy the table again, stop the pipeline and drop its slot. With \

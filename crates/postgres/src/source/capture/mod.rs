@@ -37,7 +37,7 @@ const CHECK_INTERVAL: Duration = Duration::from_secs(5);
 pub(super) fn run(source: &PostgresSource, handle: &Handle, is_loaded: &AtomicBool) -> Result<()> {
     let server = &Server::open(source)?;
     let mut wire = login::replication(&source.options, &server.session)?;
-    let tables = &server.tables(handle, true)?;
+    let tables = &server.tables(handle)?;
     let position = slot::resume(server, tables, &mut wire, handle)?;
     let mut capture = Capture {
         server,
@@ -307,9 +307,9 @@ impl Capture<'_> {
         }
         if transaction.bytes > limit && !std::mem::replace(&mut transaction.is_divided, true) {
             let setting = option("transaction_limit_bytes", limit);
-            let what = format!("the transaction at {} exceeds {setting}", transaction.commit);
-            self.handle.doubts().raise(Doubt::DIVIDED_TRANSACTION, 1, &what)?;
-            self.handle.report_error(format_args!("{what}, and is divided among batches"));
+            let what =
+                format!("the transaction at {} exceeds {setting}, and is divided among batches", transaction.commit);
+            self.handle.doubts().note(Doubt::DIVIDED_TRANSACTION, 1, what);
         }
         self.group.store(transaction.is_divided)
     }

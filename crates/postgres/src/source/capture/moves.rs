@@ -40,10 +40,11 @@ impl Capture<'_> {
             _ => {}
         }
         let detail = format!(
-            "an update has changed a primary key of table {}, and the log omits a large value. The one in the table can be newer",
+            "an update has changed a primary key of table {}, and the log omits a large value. The one in the table can be \
+             newer. Set REPLICA IDENTITY FULL",
             table.label
         );
-        self.handle.doubts().raise(Doubt::MOVED_ROW_VALUE, 1, detail)?;
+        self.handle.doubts().note(Doubt::MOVED_ROW_VALUE, 1, detail);
         complete(&row, &present)
     }
 
