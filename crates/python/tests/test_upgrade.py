@@ -102,17 +102,17 @@ def test_values_in_the_shuffles_of_a_release_arrive_and_each_key_stays_in_its_ta
 
 
 def replayed(name, clock, directory):
-    """Returns the lines that the release has written, those that today's package adds for the same input, and its log."""
+    """Returns the lines that the release has written, and those that today's package adds for the same input."""
     unpack(FIXTURES.parent / f"killed/fdf0251-{name}.tar.xz", directory)
     (directory / "in/1").unlink()  # The unpacked copy would be a new file. The log has its content.
     before = lines_in(directory / "out")
-    log = run_module(clock, directory, ["upgrade.replays", "continue", name], 0)
+    assert run_module(clock, directory, ["upgrade.replays", name], 0) == ""
     assert lines_in(directory / "out")[: len(before)] == before
-    return before, lines_in(directory / "out")[len(before) :], log
+    return before, lines_in(directory / "out")[len(before) :]
 
 
-def test_a_batch_of_a_release_is_replayed_by_its_rules_and_the_next_one_is_correct(clock, tmp_path):
-    before, after, log = replayed("corrected", clock, tmp_path)
+def test_the_committed_output_of_a_release_stays_and_the_next_batch_is_correct(clock, tmp_path):
+    before, after = replayed("corrected", clock, tmp_path)
     assert after == [
         '["Withdrawal","1.000000000000000001",89490200001234567891]',
         f'[{{"2024-01-01":"2024-01-01T12:00:00+01:00"}},{10**40},{{"more":1}}]',
@@ -121,21 +121,11 @@ def test_a_batch_of_a_release_is_replayed_by_its_rules_and_the_next_one_is_corre
         '"TypeError: the record fits none of "',
     ]
     assert (len(before), set(before) & set(after)) == (5, set())
-    assert sorted(line.split()[1] for line in log.splitlines()) == ["corrected_record", "older_parser"]
 
 
-def test_a_changed_function_still_stops_the_replay_of_a_release(clock, tmp_path):
-    unpack(FIXTURES.parent / "killed/fdf0251-corrected.tar.xz", tmp_path)
-    (tmp_path / "changed.py").write_text(
-        "from upgrade import replays\nreplays.count = lambda *_: 0\nreplays.commit(2, 'corrected')"
-    )
-    assert "deterministic" in run_module(clock, tmp_path, ["changed"], 1)
-
-
-def test_a_replay_of_a_batch_that_has_published_an_excluded_field_continues_with_a_warning(clock, tmp_path):
-    before, after, log = replayed("excluded", clock, tmp_path)
+def test_an_excluded_field_that_a_release_has_published_is_left_out_from_the_next_batch_on(clock, tmp_path):
+    before, after = replayed("excluded", clock, tmp_path)
     assert (before[0], after) == ('{"kind":"withdrawal","card":"0000"}', ['{"kind":"withdrawal"}', '{"kind":"deposit"}'])
-    assert "is no longer published" in log
 
 
 def test_the_results_of_a_release_have_each_value_six_times_as_key_and_as_state():

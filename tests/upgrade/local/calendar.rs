@@ -37,6 +37,10 @@ fn run(directory: &Path, first: u64, batches: [Vec<u64>; 2], ending: Ending) {
             Ok(())
         });
     let running = context.expect("it opens").start().expect("it starts");
+    if first > 0 {
+        // A push would otherwise race with the batch that follows the downtime.
+        running.await_committed(time(0), LIMIT).expect("it catches up");
+    }
     for (batch, hours) in (1..).zip(batches) {
         hours.into_iter().for_each(|hour| pusher.push_blocking(hour).expect("it is logged"));
         clock.advance(seconds(1));

@@ -34,6 +34,10 @@ fn run(pipeline: Pipeline, directory: &Path, first: u64, changes: [Change; 3], e
         Ok(())
     });
     let running = context.expect("it opens").start().expect("it starts");
+    if first > 0 {
+        // A push would otherwise race with the batch that follows the downtime.
+        running.await_committed(time(0), LIMIT).expect("it catches up");
+    }
     for (batch, change) in (1..).zip(changes) {
         pusher.push_blocking(change).expect("it is logged");
         clock.advance(seconds(1));

@@ -1,15 +1,14 @@
-"""Pipelines whose results a later release has corrected. The archives in `killed` have their directories after one committed batch.
+"""Pipelines whose results a later release has corrected. This program commits their second batch.
 
-usage: python -m upgrade.replays write COMMIT | kill PIPELINE | continue PIPELINE
+The archives in `killed` have their directories, which fdf0251 has left after it committed the first batch without a checkpoint.
+
+usage: python -m upgrade.replays PIPELINE
 """
 
 import ctypes
 import dataclasses
 import os
-import signal
-import subprocess
 import sys
-import tempfile
 import time
 from collections import Counter
 from datetime import datetime
@@ -21,7 +20,6 @@ from zoneinfo import ZoneInfo
 import millpond as mp
 import pydantic
 
-from upgrade.archives import HERE, build_clock, run_module
 from upgrade.pipelines import INTERVAL
 from upgrade.process import LIMIT_SECONDS, time_ms
 
@@ -92,25 +90,5 @@ def commit(batch, name):
     return running
 
 
-def write(commit):
-    (HERE / "killed").mkdir(exist_ok=True)
-    for name in PIPELINES:
-        with tempfile.TemporaryDirectory() as directory:
-            run_module(build_clock(Path(directory)), directory, ["upgrade.replays", "kill", name], -signal.SIGKILL)
-            archive, neutral = (
-                HERE / f"killed/{commit}-{name}.tar.xz",
-                ["--sort=name", "--owner=0", "--group=0", "--numeric-owner"],
-            )
-            subprocess.run(["tar", "-cJf", archive, *neutral, "in", "pond", "out"], cwd=directory, check=True)
-
-
-def kill(name):
-    os.mkdir("in")
-    start_after(0, name).stop()
-    progress = commit(1, name).progress()
-    assert progress[0] < progress.committed_ms, "the batch must not be in a checkpoint"
-    os.kill(os.getpid(), signal.SIGKILL)
-
-
 if __name__ == "__main__":
-    {"write": write, "kill": kill, "continue": lambda name: commit(2, name).stop()}[sys.argv[1]](sys.argv[2])
+    commit(2, sys.argv[1]).stop()

@@ -35,6 +35,10 @@ fn run(directory: &Path, first: u64, ending: Ending) {
         Ok(())
     });
     let running = context.unwrap().start().unwrap();
+    if first > 0 {
+        // A push would otherwise race with the batch that follows the downtime.
+        running.await_committed(BatchTime::from_ms(first * 1000), LIMIT).unwrap();
+    }
     let commit = |second: u64| {
         for order in orders(&[("c", 3), ("a", 7), ("b", 11), ("a", 2)]) {
             pusher.push_blocking(order).unwrap();
