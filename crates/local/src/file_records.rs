@@ -49,7 +49,7 @@ impl<T: Send + 'static> FileRecords<T> {
 
     fn open(path: &Path, format: Format, decoder: Box<dyn DecodePiece<T>>) -> Result<Self> {
         let (mut file, mut first) = (File::open(path).map_err(|error| unreadable(path, error))?, Vec::new());
-        file.by_ref().take(16).read_to_end(&mut first).map_err(|error| unreadable(path, error))?;
+        file.by_ref().take(4).read_to_end(&mut first).map_err(|error| unreadable(path, error))?;
         let compression = Compression::of(path, &first, &format).filter(|_| !first.is_empty());
         let mut text: Box<dyn Read + Send> = Box::new(io::Cursor::new(first).chain(file));
         if let Some(compression) = compression {

@@ -59,6 +59,7 @@ pub(crate) struct Stage<'a> {
 pub(crate) enum Format {
     Text,
     EscapedText,
+    ExactText,
     Json,
     Csv(CsvOptions),
     /// With the description of the columns, or why there is none.
@@ -80,7 +81,7 @@ impl Format {
     /// Returns the name for messages.
     pub(crate) fn name(&self) -> &'static str {
         match self {
-            Format::Text | Format::EscapedText => "text",
+            Format::Text | Format::EscapedText | Format::ExactText => "text",
             Format::Csv(_) => "CSV",
             Format::Json => "JSON",
             #[cfg(feature = "parquet")]
@@ -93,7 +94,7 @@ impl Format {
     /// Returns the end of an object's name.
     pub(crate) fn extension(&self) -> &'static str {
         match self {
-            Format::Text | Format::EscapedText => "txt",
+            Format::Text | Format::EscapedText | Format::ExactText => "txt",
             Format::Csv(_) => "csv",
             Format::Json => "ndjson",
             #[cfg(feature = "parquet")]
@@ -109,8 +110,9 @@ impl Format {
     /// If the records have no columns, or an option is invalid.
     pub(crate) fn staged(&self) -> Result<FileFormat> {
         match self {
-            Format::Text => Ok(FileFormat::Text { is_escaped: false }),
+            Format::Text => Ok(FileFormat::Text),
             Format::EscapedText => Ok(FileFormat::EscapedText),
+            Format::ExactText => Ok(FileFormat::ExactText),
             Format::Csv(options) => options.check().map(|()| FileFormat::csv(options.clone())),
             Format::Json => Ok(FileFormat::Json),
             #[cfg(feature = "tables")]

@@ -111,6 +111,22 @@ impl ObjectSink {
     }
 }
 
+impl<E> ObjectSink<E> {
+    /// Escapes nothing in text, and does not guard formulas in CSV, like [`FileSink::exact`].
+    ///
+    /// ```
+    /// let letters = millpond::objects::ObjectSink::text("s3://shop/letters").exact();
+    /// ```
+    pub fn exact(mut self) -> Self {
+        match &mut self.format {
+            Format::Csv(options) => options.is_exact = true,
+            Format::Text | Format::EscapedText => self.format = Format::ExactText,
+            _ => {}
+        }
+        self
+    }
+}
+
 impl ObjectSink<CsvCells> {
     /// Writes CSV, like [`FileSink::csv`]. Each object has one header.
     ///
@@ -130,11 +146,6 @@ impl ObjectSink<CsvCells> {
     /// Sets the header of all objects, like [`FileSink::columns`].
     pub fn columns<N: Into<String>>(self, names: impl IntoIterator<Item = N>) -> Self {
         self.with(|options| options.columns = names.into_iter().map(Into::into).collect())
-    }
-
-    /// Does not guard texts that look like formulas; see [`FileSink::exact`].
-    pub fn exact(self) -> Self {
-        self.with(|options| options.is_exact = true)
     }
 
     fn with(mut self, change: impl FnOnce(&mut CsvOptions)) -> Self {

@@ -14,8 +14,7 @@ use crate::documents::{self, Decode};
 use crate::function::{Function, or_fail};
 use crate::graph::{compose, list};
 use crate::sources::object_files;
-use millpond_connector::rules::Rules;
-use millpond_connector::texts::check_rounding;
+use millpond_connector::Legacy;
 
 pub(crate) fn source(node: &Arguments<'_>, source: &Arguments<'_>, decode: Decode) -> Result<FileSource<Datum>> {
     let files = with_options(source)?;
@@ -104,22 +103,20 @@ struct Field {
     takes_none: bool,
     has_default: bool,
     owner: u64,
-    is_derived: bool,
     has_hook: bool,
 }
 
 impl Field {
     /// A validator of the class gets what has no reading here, unless the parser after it could take that for a number.
-    fn read(&self, cell: Cell<'_>) -> Result<Option<Datum>, &'static str> {
-        self.convert(cell).or_else(|why| {
-            let is_left =
-                self.has_hook && Rules::of_batch() >= Rules::Third && cell.text.trim().parse::<f64>().is_err();
+    fn read(&self, cell: Cell<'_>, legacy: &Legacy) -> Result<Option<Datum>, &'static str> {
+        self.convert(cell, legacy).or_else(|why| {
+            let is_left = self.has_hook && cell.text.trim().parse::<f64>().is_err();
             if is_left { Ok(Some(cell.text.into())) } else { Err(why) }
         })
     }
 
     /// Returns `None` for the field's default.
-    fn convert(&self, cell: Cell<'_>) -> Result<Option<Datum>, &'static str> {
+    fn convert(&self, cell: Cell<'_>, legacy: &Legacy) -> Result<Option<Datum>, &'static str> {
         Ok(Some(match self.kind.as_str() {
             _ if self.takes_none && cell.is_blank() => Token::Null.into(),
             "text" => cell.text.into(),
@@ -128,30 +125,36 @@ impl Field {
                 Ok(number) => number.into(),
                 Err(_) => cell.integer()?.as_str().into(),
             },
-            "float" => {
-                let number = cell.number()?;
-                check_rounding(number.parse().ok(), f64::MANTISSA_DIGITS).or(Err("a float would round it"))?;
-                Token::Float(number.parse().map_err(|_| "it is no number")?).into()
-            }
+            "float" => Token::Float(cell.number()?.parse().map_err(|_| "it is no number")?).into(),
             "bool" => Token::Bool(cell.boolean()?).into(),
             "number" => Datum::from(&*cell.decimal()?),
+            "date" | "day" if legacy.files.checks_no_cells => unchecked(&cell.date()?),
             "date" => Datum::from(&*cell.date()?),
             "day" => Datum::from(&*cell.day()?),
-            _ if Rules::of_batch() < Rules::Third => cell.text.into(),
+            _ if legacy.files.checks_no_cells => unchecked(cell.text),
+            _ if legacy.files.ignores_underscores && cell.text.contains('_') => unchecked(cell.text),
             _ => with_readings(cell),
         }))
     }
 }
 
-/// Returns the text of a cell. If it is written differently as a number or a date, these follow, each as a text or an error.
+/// Returns a text that goes to the parser of its type as it is.
+fn unchecked(text: &str) -> Datum {
+    compose(Token::Tuple(1), &[text.into()])
+}
+
+/// Returns the text of a cell. If it is written differently as a number or a date, these follow, each as a text and an error. A
+/// reading with an error counts only if the field does not take the cell as it is.
 fn with_readings(cell: Cell<'_>) -> Datum {
-    let readings = [cell.number(), cell.date()];
-    if readings.iter().all(|reading| reading.as_deref() == Ok(cell.text)) {
+    let readings = [(cell.number_or_text(), cell.number().ok()), (cell.date(), None)];
+    if readings.iter().all(|(reading, _)| reading.as_deref() == Ok(cell.text)) {
         return cell.text.into();
     }
-    let [number, date] = readings.map(|reading| match reading {
+    let [number, date] = readings.map(|(reading, otherwise)| match reading {
         Ok(text) => Datum::pair(&Datum::from(&*text), &Datum::default()),
-        Err(why) => Datum::pair(&Datum::default(), &cell.refuse(why).as_str().into()),
+        Err(why) => {
+            Datum::pair(&otherwise.as_deref().map(Datum::from).unwrap_or_default(), &cell.refuse(why).as_str().into())
+        }
     });
     compose(Token::Tuple(3), &[cell.text.into(), number, date])
 }
@@ -164,14 +167,14 @@ struct Rows {
 }
 
 impl Rows {
-    fn read(&self, row: Row<'_>) -> Result<Datum, String> {
+    fn read(&self, row: Row<'_>, legacy: &Legacy) -> Result<Datum, String> {
         let mut values = Vec::with_capacity(2 * row.columns.len());
         let mut missing = self.fields.iter().filter(|field| !field.has_default).count();
         for (place, cell) in row.cells().enumerate() {
             let named = cell.column.field.map(|field| &self.fields[field]);
             missing -= usize::from(named.is_some_and(|field| !field.has_default));
             if let Some(field) = named.or(self.parts.get(place)).or(self.parts.last())
-                && let Some(value) = field.read(cell).map_err(|why| cell.refuse(why))?
+                && let Some(value) = field.read(cell, legacy).map_err(|why| cell.refuse(why))?
             {
                 values.extend((!self.is_list).then(|| cell.column.name.as_str().into()));
                 values.push(value);
@@ -199,16 +202,10 @@ impl DecodeRow for Rows {
         self.fields.iter().map(|field| field.owner).collect()
     }
 
-    fn may_default(&self, field: usize) -> bool {
-        self.fields[field].has_default && !self.fields[field].is_derived
-    }
-
-    fn is_record(&self, row: Row<'_>) -> bool {
-        self.read(row).is_ok()
-    }
-
     fn decode_row(&self, row: Result<Row<'_>, String>, record: &RecordRef<'_>) -> Result<Datum, String> {
-        let value = row.and_then(|row| self.read(row)).unwrap_or_else(|reason| documents::marked(record, &reason));
+        let value = row
+            .and_then(|row| self.read(row, record.legacy()))
+            .unwrap_or_else(|reason| documents::marked(record, &reason));
         Ok(documents::with_origin(&value, record))
     }
 }

@@ -80,8 +80,13 @@ mod file_source {
     pub(crate) mod ledger;
     mod mark;
     pub(crate) mod plan;
-    pub(crate) mod released {
+    pub(crate) mod legacy {
+        mod habits;
         pub(crate) mod plan;
+        mod window;
+
+        pub(crate) use habits::Habits;
+        pub(crate) use window::Window;
     }
 }
 

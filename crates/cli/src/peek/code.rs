@@ -70,13 +70,12 @@ pub(super) fn rust(path: &str, columns: &[Column], settings: Option<&[Setting]>)
     let read = settings.map_or("json::<Row>()".into(), |all| {
         format!("csv_with::<Row>(Csv::new(){})", String::from_iter(all.iter().map(Setting::rust)))
     });
-    format!("{text}}}\n\nlet source = FileSource::glob({:?}).existing_files(true).{read};\n", pattern(path))
+    format!("{text}}}\n\nlet source = FileSource::glob({:?}).{read};\n", pattern(path))
 }
 
 pub(super) fn python(path: &str, columns: &[Column], settings: Option<&[Setting]>) -> String {
     let quoted = |text: &str| serde_json::Value::from(text).to_string();
-    let (fields, mut arguments) =
-        (fields(columns, settings.is_some()), vec![quoted(&pattern(path)), "existing_files=True".into()]);
+    let (fields, mut arguments) = (fields(columns, settings.is_some()), vec![quoted(&pattern(path))]);
     let are_found = fields.iter().all(|(_, is_found)| *is_found);
     if let Some(settings) = settings {
         arguments.push("format=\"csv\"".into());

@@ -26,7 +26,7 @@ pub(crate) struct Options {
     /// The character between cells, if it is no comma, semicolon, tab or vertical bar
     #[arg(long)]
     separator: Option<char>,
-    /// The encoding, if it is neither Unicode nor windows-1252
+    /// The encoding, if the file has no byte order mark and is neither UTF-8 nor windows-1252
     #[arg(long)]
     encoding: Option<String>,
     /// The line of the header, counted from 1
@@ -77,9 +77,9 @@ fn choose(options: &Options, notes: &mut Vec<String>) -> Result<(Sample, Vec<Set
         Sample::of_csv(&options.file, settings::csv(chosen.iter().chain(more))?)
     };
     let mut best = read(&chosen, None)?;
-    if let Some((doubt, setting)) = best.header.take() {
+    if let Some((guess, setting)) = best.header.take() {
         notes.push(format!(
-            "Check the header. Without a setting, {doubt}. If that is right, pass its number as --header-line."
+            "Check the header. Without a setting, {guess}. If that is right, pass its number as --header-line."
         ));
         chosen.push(setting);
         best = read(&chosen, None)?;

@@ -6,7 +6,6 @@ use std::path::Path;
 use chrono::{DateTime, FixedOffset, NaiveDate, NaiveDateTime};
 use millpond::Result;
 use millpond::source::{Csv, Json, RecordRef};
-use millpond_connector::doubt::{Doubt, Doubts};
 use millpond_local::file_records::FileRecords;
 use millpond_local::{Cell, DecodeRow, Row};
 use serde_json::{Map, Value};
@@ -71,7 +70,7 @@ pub(super) struct Sample {
     pub(super) columns: Vec<Column>,
     pub(super) faults: Vec<String>,
     pub(super) markers: BTreeSet<&'static str>,
-    /// The doubt about the header, and the setting that settles it.
+    /// Why the header may be the wrong row, and the setting that settles it.
     pub(super) header: Option<(String, Setting)>,
 }
 
@@ -98,8 +97,8 @@ impl Sample {
 
     pub(super) fn of_csv(path: &Path, csv: Csv) -> Result<Sample> {
         let (mut sample, mut size, mut first_line) = (Sample::default(), 0, None);
-        let (outcome, doubts) = Doubts::default().watch(|| {
-            let mut file = FileRecords::rows(path, csv, Cells)?;
+        let mut read = || -> Result<()> {
+            let mut file = FileRecords::rows(path, csv.clone(), Cells)?;
             while sample.rows + sample.faults.len() < ROWS
                 && size < SIZE_LIMIT
                 && let Some(rows) = file.next_chunk(8)?
@@ -119,17 +118,11 @@ impl Sample {
                 }
             }
             Ok(())
-        });
-        sample.faults.extend(
-            doubts.iter().filter(|raised| raised.doubt == Doubt::QUOTED_ROWS).map(|raised| raised.detail.clone()),
-        );
-        sample.header = doubts.iter().filter(|raised| raised.doubt == Doubt::DOUBTFUL_HEADER).find_map(|raised| {
-            let (line, why) = raised.detail.rsplit_once(", line ")?.1.split_once(" counts as the header")?;
-            let setting =
-                if why.contains("a number") { Setting::NoHeader } else { Setting::HeaderLine(line.parse().ok()?) };
-            Some((format!("line {line} counts as the header{why}"), setting))
-        });
-        outcome.map(|()| sample)
+        };
+        if let Err(error) = read() {
+            sample.header = Some(guessed_header(error.message()).ok_or(error)?);
+        }
+        Ok(sample)
     }
 
     /// Returns the size of the row.
@@ -162,6 +155,14 @@ impl Sample {
         };
         [self.rows * ROWS / (self.rows + self.faults.len()).max(1), typed(true), typed(false)]
     }
+}
+
+/// Reads the error with which the reader refuses to guess a header.
+fn guessed_header(message: &str) -> Option<(String, Setting)> {
+    let (line, rest) = message.rsplit_once(", line ")?.1.split_once(" counts as the header")?;
+    let why = rest.split_once(". ")?.0;
+    let setting = if why.contains("a number") { Setting::NoHeader } else { Setting::HeaderLine(line.parse().ok()?) };
+    Some((format!("line {line} counts as the header{why}"), setting))
 }
 
 fn marker(value: &Readings) -> Option<&'static str> {

@@ -2,7 +2,6 @@
 
 use std::path::{Component, Path};
 
-use crate::doubt::Doubt;
 use crate::error::{Error, Result};
 
 /// Checks a local path or pattern of a program. `what` names the setting, such as "the directory of a file sink".
@@ -16,12 +15,8 @@ use crate::error::{Error, Result};
 ///
 /// # Errors
 /// [`Configuration`](crate::ErrorKind::Configuration) if the path is empty, or begins with `~`, a variable such as `$HOME`, or the
-/// scheme of a URL. If a directory of that very name exists, it may hold the program's data, so that is only a doubt.
+/// scheme of a URL.
 pub fn check_local_path(path: &Path, what: &str) -> Result<()> {
-    check_below(Path::new(""), path, what)
-}
-
-fn check_below(current: &Path, path: &Path, what: &str) -> Result<()> {
     // Messages quote only the first part, because the rest of a URL may have a secret.
     let first = match path.components().next() {
         None => return Err(Error::configuration(format!("{what} is an empty text. Set it to a path"))),
@@ -37,9 +32,6 @@ fn check_below(current: &Path, path: &Path, what: &str) -> Result<()> {
     } else {
         return Ok(());
     };
-    if current.join(first).exists() {
-        return Doubt::LITERAL_PATH.raise(format!("{what} is in a local directory that is named `{first}`"));
-    }
     Err(Error::configuration(format!(
         "{what} begins with `{first}`, {mistake}, or `./{first}` for a directory of this name"
     )))
@@ -50,10 +42,8 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_path_for_a_shell_or_a_store_is_refused_unless_data_is_there() {
-        let current = tempfile::tempdir().unwrap();
-        let check =
-            |path: &str| check_below(current.path(), path.as_ref(), "the input").map_err(|error| error.to_string());
+    fn a_path_for_a_shell_or_a_store_is_refused() {
+        let check = |path: &str| check_local_path(path.as_ref(), "the input").map_err(|error| error.to_string());
         for path in ["", "~", "~/in/*", "~ada/in", "$HOME/in", "s3:/shop/in", "s3a://id:sesame@shop", "file:///in"] {
             let error = check(path).unwrap_err();
             assert!(error.starts_with("the input ") && !error.contains("sesame"), "{error}");
@@ -61,7 +51,5 @@ mod tests {
         for path in [".", "in", "./~/in", "/~/in", "in/~", "in~", "12:30/in", "./s3:/in"] {
             assert_eq!(check(path), Ok(()));
         }
-        std::fs::create_dir(current.path().join("~")).unwrap();
-        assert_eq!(check("~/in/*"), Ok(()));
     }
 }

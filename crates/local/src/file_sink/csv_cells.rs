@@ -70,7 +70,7 @@ impl Row {
             Cells { row: self, name, is_nested: false, elements: 0, key: (Vec::new(), false), unordered: Vec::new() };
         walk(value, &mut cells)?;
         if cells.is_nested {
-            cells.row.cell(name, Scalar::Bytes(&Written::for_sink(value).map_err(Mismatch::new)?.into_sorted()));
+            cells.row.cell(name, Scalar::Bytes(&Written::of(value).map_err(Mismatch::new)?.into_sorted()));
         }
         cells.finish(start);
         Ok(())

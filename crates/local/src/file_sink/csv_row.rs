@@ -1,25 +1,13 @@
 //! Writes a row of CSV whose texts stay texts in a spreadsheet.
 
-use millpond_connector::doubt::{Doubt, Doubts};
-use millpond_connector::rules::Rules;
-
 use super::CsvOptions;
 
 /// Appends a row with its line end.
 pub(super) fn write_row(cells: &[&[u8]], options: &CsvOptions, out: &mut Vec<u8>) {
-    let is_blank = cells.iter().all(|cell| cell.iter().all(|byte| b" \t".contains(byte)));
-    let would_be_skipped = is_blank && (matches!(cells, [[]]) || Rules::of_batch() >= Rules::Third);
+    let would_be_skipped = cells.iter().all(|cell| cell.iter().all(|byte| b" \t".contains(byte)));
     for (column, cell) in cells.iter().enumerate() {
         out.extend((column > 0).then_some(options.separator));
-        let guards_inner = || {
-            let is_prevented = Doubt::INNER_FORMULA.is_prevented();
-            if !is_prevented {
-                let detail = format!("a text in column {} has a formula after a separator", column + 1);
-                Doubts::here().note(Doubt::INNER_FORMULA, 1, detail);
-            }
-            is_prevented
-        };
-        write_cell(cell, column == 0 && would_be_skipped, options, guards_inner, out);
+        write_cell(cell, column == 0 && would_be_skipped, options, out);
     }
     out.push(b'\n');
 }
@@ -36,7 +24,7 @@ pub fn export_csv_row(cells: &[Option<String>], is_exact: bool, out: &mut Vec<u8
     for (column, cell) in cells.iter().enumerate() {
         out.extend((column > 0).then_some(options.separator));
         let needs_quotes = cell.as_ref().map_or(cells.len() == 1, String::is_empty);
-        write_cell(cell.as_deref().unwrap_or_default().as_bytes(), needs_quotes, &options, || true, out);
+        write_cell(cell.as_deref().unwrap_or_default().as_bytes(), needs_quotes, &options, out);
     }
     out.push(b'\n');
 }
@@ -46,16 +34,12 @@ fn write_cell(
     cell: &[u8],
     needs_quotes: bool,
     &CsvOptions { separator, is_exact, .. }: &CsvOptions,
-    guards_inner: impl FnOnce() -> bool,
     out: &mut Vec<u8>,
 ) {
     let is_plain = !cell.iter().any(|byte| *byte == separator || *byte == b'"' || may_separate(*byte));
-    let mut inner = if is_exact || is_plain { Vec::new() } else { inner_formulas(cell, separator) };
+    let inner = if is_exact || is_plain { Vec::new() } else { inner_formulas(cell, separator) };
     let is_special = |byte: &u8| *byte == separator || b"\"\r\n".contains(byte);
     let quote = (!is_plain && cell.iter().any(is_special) || !inner.is_empty() || needs_quotes).then_some(b'"');
-    if !inner.is_empty() && !guards_inner() {
-        inner.clear();
-    }
     out.extend(quote);
     out.extend((!is_exact && is_formula(cell)).then_some(b'\''));
     if quote.is_none() {
@@ -91,7 +75,9 @@ fn inner_formulas(cell: &[u8], own: u8) -> Vec<usize> {
 /// Returns whether a spreadsheet may evaluate a cell. The text decides what a number is, because decimals are serialized as texts.
 fn is_formula(cell: &[u8]) -> bool {
     match cell.trim_ascii_start().first() {
-        Some(b'=' | b'+' | b'@') => true,
+        Some(b'=' | b'@') => true,
+        // A phone number calls no function.
+        Some(b'+') => !cell.trim_ascii_start()[1..].iter().all(|byte| byte.is_ascii_digit() || *byte == b' '),
         Some(b'-') => !str::from_utf8(cell).is_ok_and(|text| text.parse::<f64>().is_ok()),
         _ => matches!(cell.first(), Some(b'\t' | b'\r')),
     }

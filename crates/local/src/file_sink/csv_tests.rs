@@ -33,12 +33,12 @@ fn the_source_of_a_type_reads_what_the_sink_wrote_for_it() {
     });
     let (mut records, file) = (Records::new(), tempfile::NamedTempFile::new().unwrap());
     orders.iter().for_each(|order| CsvCells.encode(order, &mut records).unwrap());
-    // After semicolons and tabs, 1.125 could be a whole number.
+    // After semicolons, 1.125 could be a whole number.
     let with_point = || Csv::new().decimal_mark(crate::DecimalMark::Point);
-    for (separator, csv) in [(b',', Csv::new()), (b';', with_point()), (b'\t', with_point())] {
+    for (separator, csv) in [(b',', Csv::new()), (b';', with_point()), (b'\t', Csv::new())] {
         let (mut format, mut text) =
             (FileFormat::csv(CsvOptions { separator, is_exact: true, columns: Vec::new() }), Vec::new());
-        format.admit(&records, file.path()).unwrap();
+        format.admit(&records).unwrap();
         records.iter().for_each(|record| format.append(record, text.is_empty(), &mut text).unwrap());
         std::fs::write(&file, text).unwrap();
         assert_eq!(FileRecords::<Order>::csv(file.path(), csv).unwrap().next_chunk(10).unwrap().unwrap(), orders);

@@ -1,23 +1,20 @@
 //! How encoded records become the content of a file or an object.
 
-use std::path::Path;
 use std::sync::Arc;
 
 use super::csv_table::{CsvOptions, CsvTable};
-use millpond_connector::doubt::{Doubt, Doubts};
 use millpond_connector::error::Result;
 use millpond_connector::sink::{RecordView, Records};
 
 /// How records are written to files.
 #[derive(Debug)]
 pub enum FileFormat {
-    /// A line per record: key, tab, value.
-    Text {
-        /// The edition escapes the separators in the records that were admitted last. Backslashes stay, so that no sound key changes.
-        is_escaped: bool,
-    },
-    /// The same, with escaped separators and backslashes.
+    /// A line per record: key, tab, value. Separators in them are escaped. Backslashes stay, so that no other key changes.
+    Text,
+    /// The same, with escaped backslashes.
     EscapedText,
+    /// The same, with nothing escaped.
+    ExactText,
     /// A line per record, without its key.
     Json,
     /// A header, and a row per record.
@@ -37,23 +34,10 @@ impl FileFormat {
         if matches!(self, FileFormat::Csv(_)) { ".csv" } else { "" }
     }
 
-    /// Looks at records before they are appended to a file in `place`. Returns whether they must begin a new file.
+    /// Looks at records before they are appended to a file. Returns whether they must begin a new file.
     #[doc(hidden)]
-    pub fn admit(&mut self, records: &Records, place: &Path) -> Result<bool> {
-        match self {
-            FileFormat::Csv(table) => return table.admit(records),
-            FileFormat::Text { is_escaped } => {
-                let doubts = Doubts::here();
-                *is_escaped = doubts.prevents(Doubt::UNESCAPED_TEXT);
-                let broken =
-                    if *is_escaped { 0 } else { records.iter().filter(|record| has_separator(*record)).count() };
-                let (place, what) =
-                    (place.display(), "contains a line break or a tab, so readers see several records or fields");
-                doubts.note(Doubt::UNESCAPED_TEXT, broken as u64, format_args!("a record for {place} {what}"));
-            }
-            _ => {}
-        }
-        Ok(false)
+    pub fn admit(&mut self, records: &Records) -> Result<bool> {
+        if let FileFormat::Csv(table) = self { table.admit(records) } else { Ok(false) }
     }
 
     /// Appends an admitted record to the content of a file. `is_first` says that the file is empty so far.
@@ -62,11 +46,11 @@ impl FileFormat {
     pub fn append(&mut self, record: RecordView<'_>, is_first: bool, out: &mut Vec<u8>) -> Result<()> {
         let value = record.value().unwrap_or_default();
         match self {
-            FileFormat::Text { is_escaped: true } if has_separator(record) => {
+            FileFormat::Text if has_separator(record) => {
                 let special: &[u8] = if record.key().is_some() { b"\n\r\t" } else { b"\n\r" };
                 line(record.key(), value, out, escaping(special))
             }
-            FileFormat::Text { .. } => line(record.key(), value, out, Vec::extend_from_slice),
+            FileFormat::Text | FileFormat::ExactText => line(record.key(), value, out, Vec::extend_from_slice),
             FileFormat::EscapedText => line(record.key(), value, out, escaping(b"\n\r\t\\")),
             FileFormat::Json => line(None, value, out, Vec::extend_from_slice),
             FileFormat::Csv(table) => table.append(record, is_first, out)?,

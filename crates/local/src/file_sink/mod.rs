@@ -331,7 +331,7 @@ impl<E: Send + 'static> Sink for FileSink<E> {
 impl Files {
     fn describe(&self) -> String {
         let format = match &self.format {
-            FileFormat::Text { .. } | FileFormat::EscapedText => "text",
+            FileFormat::Text | FileFormat::EscapedText | FileFormat::ExactText => "text",
             FileFormat::Csv(_) => "CSV",
             FileFormat::Json => "JSON",
             FileFormat::Framed(_) => "binary",

@@ -27,16 +27,31 @@ impl<E> FileSink<E> {
         self.roll.get_or_insert_default().limit_bytes = Some(bytes);
         self
     }
+
+    /// Writes every text as it is. A text sink then escapes nothing, so a record with a line break becomes several lines. A CSV sink
+    /// does not guard formulas. JSON is always exact.
+    ///
+    /// ```
+    /// let letters = millpond::sink::FileSink::text("/var/lib/letters").exact();
+    /// ```
+    pub fn exact(mut self) -> Self {
+        match &mut self.format {
+            FileFormat::Csv(table) => table.options.is_exact = true,
+            FileFormat::Text | FileFormat::EscapedText => self.format = FileFormat::ExactText,
+            _ => {}
+        }
+        self
+    }
 }
 
 impl FileSink {
-    /// Writes text: one line per record. A pair becomes key, tab, value. Without [`escape`](Self::escape), line breaks and tabs
-    /// in a record are [escaped](Self::escape) with edition 2. Without it, they are written as they are, with a doubt.
+    /// Writes text: one line per record. A pair becomes key, tab, value. Line breaks in a record, and tabs in a pair,
+    /// are written as `\n`, `\r` and `\t`.
     pub fn text(directory: impl AsRef<Path>) -> Self {
-        FileSink::new(directory.as_ref(), FileFormat::Text { is_escaped: false }, Text)
+        FileSink::new(directory.as_ref(), FileFormat::Text, Text)
     }
 
-    /// Writes line breaks, tabs and backslashes in a record as `\n`, `\r`, `\t` and `\\`.
+    /// Also escapes every tab and backslash, so that a reader can restore each record.
     ///
     /// ```
     /// let comments = millpond::sink::FileSink::text("/var/lib/comments").escape();
@@ -59,6 +74,10 @@ impl FileSink<CsvCells> {
     /// Fields of a struct, keys of a map and elements of a tuple are columns. A field with parts of its own becomes JSON. A missing
     /// field is an empty cell, and a new one begins a file with one more column, up to 1,000.
     ///
+    /// A text that begins with `=`, `+`, `-`, `@`, a tab or a carriage return gets an apostrophe in front, so that a spreadsheet does
+    /// not run it as a formula. So does such a part after a separator. A negative number does not, nor does a `+` with only digits and
+    /// spaces. [`exact`](Self::exact) turns this off.
+    ///
     /// ```
     /// use millpond::sink::FileSink;
     /// let orders = FileSink::csv("/var/lib/orders");
@@ -77,12 +96,6 @@ impl FileSink<CsvCells> {
     /// a column is an error. Default: the names of fields, `_1`, `_2` ... for tuples, and `value` for a single value.
     pub fn columns<N: Into<String>>(self, names: impl IntoIterator<Item = N>) -> Self {
         self.with(|options| options.columns = names.into_iter().map(Into::into).collect())
-    }
-
-    /// Writes every text as it is. By default, a text that begins with `=`, `+`, `-`, `@`, a tab or a carriage return gets an
-    /// apostrophe in front, so that a spreadsheet does not run it as a formula. Negative numbers never do.
-    pub fn exact(self) -> Self {
-        self.with(|options| options.is_exact = true)
     }
 
     fn with(mut self, change: impl FnOnce(&mut CsvOptions)) -> Self {

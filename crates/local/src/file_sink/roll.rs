@@ -43,7 +43,7 @@ impl Roll {
     ) -> Result<()> {
         let extent = OpenDirectory { first: batch, parts: 0, last_part_bytes: 0 };
         let growing = self.growing.get_or_insert(Growing { extent, bytes: 0, part: None });
-        let has_new_header = format.admit(records, own.parent().unwrap_or(own))?;
+        let has_new_header = format.admit(records)?;
         if has_new_header || growing.part.is_none() || growing.extent.last_part_bytes >= part_limit_bytes {
             growing.sync()?;
             let directory = own.join(name_of(growing.extent.first));

@@ -46,7 +46,7 @@ impl Staged {
             self.last = Some(StagedBatch::create(self.own.join(name_of(batch)), self.part_limit_bytes, format)?);
         }
         let Some(staged) = &mut self.last else { return Ok(()) };
-        if format.admit(records, self.own.parent().unwrap_or(&self.own))? {
+        if format.admit(records)? {
             staged.end_part()?;
         }
         staged.write(records, format)

@@ -12,8 +12,7 @@ use super::place::Place;
 use super::recognize::Undecided;
 use super::report::{Report, lost};
 use super::settings::Settings;
-use millpond_connector::doubt::Doubt;
-use millpond_connector::error::Result;
+use millpond_connector::error::{Error, Result};
 use millpond_connector::files::StoredFile;
 use millpond_connector::source::DataLoss;
 
@@ -64,24 +63,18 @@ fn absent_for(entry: &Entry, now_ms: u64) -> Duration {
     Duration::from_millis(now_ms.saturating_sub(since_ms))
 }
 
-/// Doubts the files of `withdrawn` plans that no longer begin with what earlier batches have read.
-pub(super) fn doubt_rewritten(
-    entries: &[Entry],
-    withdrawn: &BTreeMap<PathBuf, bool>,
-    place: &Place,
-    report: &Report,
-) -> Result<()> {
+/// Fails if a file of `withdrawn` plans no longer begins with what earlier batches have read.
+pub(super) fn refuse_rewritten(entries: &[Entry], withdrawn: &BTreeMap<PathBuf, bool>, place: &Place) -> Result<()> {
     let is_rewritten = |entry: &&Entry| {
         let has_changed = entry.absence.is_some_and(|absence| !absence.is_judged && absence.cause != Cause::Gone);
         has_changed && entry.is_begun() && withdrawn.get(&entry.file.path) == Some(&true)
     };
-    entries.iter().filter(is_rewritten).try_for_each(|entry| {
-        let detail = format!(
-            "{:?} has changed in its committed lines, which count twice if it still has them",
-            place.full(&entry.file.path)
-        );
-        report.doubts.raise(Doubt::REWRITTEN_FILE, 1, detail)
-    })
+    let Some(entry) = entries.iter().find(is_rewritten) else { return Ok(()) };
+    Err(Error::configuration(format!(
+        "{} has also changed in lines that are committed, which would count twice. Restore these lines byte for byte, or move the \
+         file away and put only its other lines into one with a new name",
+        place.full(&entry.file.path).display()
+    )))
 }
 
 /// Reports what is lost with a file. A listing can miss a file that is being moved, so one that is gone gets some time.

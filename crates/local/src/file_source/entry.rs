@@ -4,9 +4,9 @@ use std::os::unix::ffi::OsStrExt;
 use std::path::Path;
 use std::sync::Arc;
 
+use super::legacy::plan::relative;
 use super::mark::{Mark, SAMPLE_BYTES, Sums};
 use super::plan::{VERSION, read_path, write_path};
-use super::released::plan::relative;
 use crate::formats::Cursor;
 use millpond_connector::bytes::{Reader, Writer};
 use millpond_connector::error::Result;
@@ -87,6 +87,10 @@ pub(crate) struct Live {
     pub(crate) is_intact: bool,
     /// Its first record has shown that it belongs to this task.
     pub(crate) is_own: bool,
+    /// The last attempt to read it has failed for a reason that needs the operator.
+    pub(crate) is_refused: bool,
+    /// Its size when the open survey began, if that waits for it.
+    pub(crate) surveyed_bytes: Option<u64>,
 }
 
 impl Entry {

@@ -43,8 +43,7 @@ impl FileSource<String> {
 }
 
 impl<T: Send + 'static> FileSource<T> {
-    /// Sets the encoding of files without a byte order mark. Decoders get UTF-8. Default: UTF-8, or UTF-16 if the first
-    /// bytes show it.
+    /// Sets the encoding of files without a byte order mark. Decoders get UTF-8. Default: UTF-8.
     ///
     /// ```
     /// use millpond::source::{Encoding, FileSource};

@@ -7,8 +7,9 @@ use std::sync::Arc;
 
 use super::baseline::{Baseline, Moment};
 use super::entry::{Entry, Rest};
-use super::plan::{VERSION, read_path, write_path};
-use super::released::plan::relative;
+use super::legacy::plan::relative;
+use super::legacy::{Habits, Window};
+use super::plan::{read_path, write_path};
 use millpond_connector::bytes::{Reader, Writer};
 use millpond_connector::error::{Error, ErrorKind, Result};
 use millpond_connector::source::PartitionPosition;
@@ -17,29 +18,13 @@ use millpond_connector::time::BatchTime;
 /// Name of the position that belongs to no single file.
 const HEAD: &str = ".";
 
-/// The version of that position if it has other habits than the usual ones.
+/// The version of that position.
+const VERSION: u8 = 5;
+/// Its version if a byte for the habits follows.
 const WITH_HABITS: u8 = 4;
 
 /// Maximum size of all positions. A checkpoint's manifest contains them, and may have 256 MiB.
 pub(crate) const LIMIT_BYTES: usize = 192 << 20;
-
-/// The defaults that a source keeps from its first start on.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(crate) enum Habits {
-    /// A lone CR ends a line, and the first bytes select an encoding.
-    #[default]
-    Usual = 0,
-    /// Of a source that fdf0251 or an earlier release has read last. Lines are binary, and only a dot hides a file.
-    First = 1,
-    /// Records that stay bytes are binary.
-    Bytes = 2,
-    /// The same, and a lone CR ends lines only in a file without LF.
-    LineFeeds = 3,
-}
-
-impl Habits {
-    pub(crate) const ALL: [Habits; 4] = [Habits::Usual, Habits::First, Habits::Bytes, Habits::LineFeeds];
-}
 
 /// What belongs to no single file.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -48,12 +33,15 @@ pub(crate) struct Head {
     pub(crate) planned: Option<BatchTime>,
     /// Present until all files that it calls old have positions.
     pub(crate) baseline: Option<Baseline>,
+    /// Judges files in place of the baseline, and ends with it.
+    pub(crate) window: Option<Window>,
     /// The identity of the directory, and when files last vanished with it.
     pub(crate) home: u64,
     pub(crate) moved_ms: u64,
     /// The tasks of a cluster share the files by name, even if files can be renamed.
     pub(crate) shares_names: bool,
-    pub(crate) habits: Habits,
+    /// Defaults that differ from those of a new source.
+    pub(crate) habits: Option<Habits>,
 }
 
 #[derive(Debug, Default)]
@@ -95,6 +83,12 @@ impl Ledger {
                 ),
             )),
         }
+    }
+
+    /// Returns whether the source has skipped files at its first start, or is about to.
+    pub(crate) fn skips_files(&self) -> bool {
+        self.head.baseline.as_ref().is_some_and(|baseline| *baseline != Baseline::default())
+            || self.entries.iter().any(|entry| entry.cursor.offset < entry.mark.len)
     }
 
     /// Returns whether there is no room for the position of another file.
@@ -190,8 +184,8 @@ impl Head {
         };
         let mut out = Writer::new();
         match self.habits {
-            Habits::Usual => out.u8(VERSION),
-            habits => out.fixed(&[WITH_HABITS, habits as u8]),
+            None => out.u8(VERSION),
+            Some(habits) => out.fixed(&[WITH_HABITS, habits as u8]),
         }
         [files as u64, self.home, self.moved_ms].into_iter().for_each(|value| out.u64(value));
         out.u8(self.shares_names.into());
@@ -199,8 +193,8 @@ impl Head {
         out.list(self.baseline.as_slice(), |out, baseline| {
             moment(out, &baseline.low);
             moment(out, &baseline.newest);
-            out.list(baseline.left.as_slice(), moment);
-            out.u8(baseline.was_read.into());
+            out.list(self.window.as_ref().map_or(&[], |window| window.left.as_slice()), moment);
+            out.u8(self.window.is_some().into());
         });
         out.into_bytes()
     }
@@ -208,7 +202,7 @@ impl Head {
     /// Also returns the number of files, if the version records it.
     fn decode(bytes: &[u8], root: &Path) -> Result<(Self, Option<u64>)> {
         let bytes = &mut Reader::new("a position of a file source", bytes);
-        let version = bytes.version(WITH_HABITS)?;
+        let version = bytes.version(VERSION)?;
         let moment = |bytes: &mut Reader<'_>| Ok((bytes.u64()?, relative(read_path(bytes)?, version, root)));
         let batch = |bytes: &mut Reader<'_>| bytes.u64().map(BatchTime::from_ms);
         if version < 3 {
@@ -217,20 +211,26 @@ impl Head {
                 1 => ((planned.unwrap_or_default().as_ms().saturating_mul(1_000_000), "".into()), None),
                 _ => (moment(bytes)?, bytes.optional(moment)?),
             };
-            let baseline = Some(Baseline { low, newest, left, was_read: true });
-            return bytes.end().map(|()| {
-                (Head { planned, baseline, shares_names: true, habits: Habits::First, ..Head::default() }, None)
-            });
+            let (baseline, window) = (Some(Baseline { low, newest }), Some(Window { left }));
+            let head = Head { planned, baseline, window, shares_names: true, ..Head::default() };
+            return bytes.end().map(|()| (Head { habits: Some(Habits::Binary), ..head }, None));
         }
-        let habits = if version == WITH_HABITS { bytes.u8()? } else { 0 };
-        let habits = *Habits::ALL.get(usize::from(habits)).ok_or_else(|| bytes.unknown("habits", habits))?;
+        let habits = match version {
+            VERSION => None,
+            WITH_HABITS => {
+                let number = bytes.u8()?;
+                Some(*Habits::ALL.get(usize::from(number)).ok_or_else(|| bytes.unknown("habits", number))?)
+            }
+            _ => Some(Habits::Text),
+        };
         let (files, home, moved_ms, shares_names) = (bytes.u64()?, bytes.u64()?, bytes.u64()?, bytes.u8()? != 0);
         let planned = bytes.optional(batch)?;
         let baseline = bytes.optional(|bytes| {
             let (low, newest, left) = (moment(bytes)?, moment(bytes)?, bytes.optional(moment)?);
-            Ok(Baseline { low, newest, left, was_read: bytes.u8()? != 0 })
+            Ok((Baseline { low, newest }, (bytes.u8()? != 0).then_some(Window { left })))
         })?;
-        bytes.end().map(|()| (Head { planned, baseline, home, moved_ms, shares_names, habits }, Some(files)))
+        let (baseline, window) = baseline.map_or((None, None), |(baseline, window)| (Some(baseline), window));
+        bytes.end().map(|()| (Head { planned, baseline, window, home, moved_ms, shares_names, habits }, Some(files)))
     }
 }
 

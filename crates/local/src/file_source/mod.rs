@@ -4,11 +4,12 @@
 //! hash, so a file may grow or move before they are read again (H24).
 //!
 //! - `place` lists and opens files, `looks` lists them on a thread, and `text` decompresses them
-//! - `ledger` holds an `entry` with a `mark` for each file; `baseline` judges the files that it cannot know
+//! - `ledger` holds an `entry` with a `mark` for each file; `baseline` tells the files from before the first start
 //! - `recognize` matches a listing with the ledger, using `probe` and `rotation`; `absent` judges what is gone
 //! - `take` fills a batch, `cut` finds whole records, `finished` decides about a last one, and `plan` encodes them
-//! - `running` runs these steps, and `report` tells what they pass over
-//! - `partition` reads a plan, and `released` one of an earlier release; `marked` passes malformed records on
+//! - `running` runs these steps, `survey` holds the watermark meanwhile, and `report` tells what they pass over
+//! - `partition` reads a plan, and `marked` passes malformed records on
+//! - `legacy` has what older plans and positions need
 
 mod absent;
 mod baseline;
@@ -16,9 +17,9 @@ mod cut;
 mod entry;
 mod finished;
 mod formats;
-mod habits;
 mod inherit;
 mod ledger;
+mod legacy;
 mod looks;
 mod mark;
 mod marked;
@@ -27,11 +28,11 @@ mod place;
 mod plan;
 mod probe;
 mod recognize;
-mod released;
 mod report;
 mod rotation;
 mod running;
 mod settings;
+mod survey;
 mod take;
 #[cfg(test)]
 mod tests;
@@ -53,10 +54,9 @@ use serde::de::DeserializeOwned;
 
 use self::partition::Reading;
 use self::place::Place;
-use self::released::{DecodeRun, Run};
 use self::running::Running;
 use self::settings::Settings;
-use crate::formats::{Cursor, DecodePiece, Format, Framing, Piece};
+use crate::formats::{Cursor, DecodePiece, Encoding, Format, Framing, Piece};
 use crate::local_files::LocalFiles;
 use millpond_connector::cluster::Task;
 use millpond_connector::error::{BoxError, Error, ErrorKind, Result};
@@ -71,9 +71,9 @@ use millpond_connector::time::BatchTime;
 /// exactly-once.
 ///
 /// A batch takes the files that have arrived since the previous batch, and the lines that were appended to others. The
-/// source records how far it has read each file, and recognizes it after a rename, a rotation or a restart. What exists
-/// at the first start of the context is skipped (see [`existing_files`](FileSource::existing_files)). A last line without
-/// a line end waits until its file is [finished](FileSource::quiet_time).
+/// source records how far it has read each file, and recognizes it after a rename, a rotation or a restart. A last line
+/// without a line end waits until its file is [finished](FileSource::quiet_time). Files that are listed together hold the
+/// watermark until all of them are read.
 ///
 /// Keep a file until a checkpoint contains its last batch, by default 10 seconds later, because it is read again after a
 /// crash. The log stores the content of small files (see [`log_content_bytes`](FileSource::log_content_bytes)). You can
@@ -91,8 +91,6 @@ pub struct FileSource<T = String> {
     place: Place,
     format: Format,
     decoder: Arc<dyn DecodePiece<T>>,
-    /// The same decoder, if it takes single records. Earlier releases had no others.
-    record_decoder: Option<Arc<dyn DecodeRun<T>>>,
     marker: Option<marked::Marker<T>>,
     settings: Settings,
     running: Option<Running>,
@@ -105,7 +103,7 @@ impl<T> fmt::Debug for FileSource<T> {
 }
 
 impl FileSource<String> {
-    /// Reads the text lines of all files in a directory. Subdirectories are ignored.
+    /// Reads the text lines of all files in a directory. Subdirectories are ignored, except those named `key=value`.
     pub fn directory(path: impl AsRef<Path>) -> Self {
         FileSource::new(Place::local(LocalFiles::directory(path)))
     }
@@ -137,7 +135,6 @@ impl FileSource<String> {
             format: Format::lines(),
             decoder: Arc::new(Utf8),
             marker: None,
-            record_decoder: Some(Arc::new(Utf8)),
             settings: Settings::default(),
             running: None,
         }
@@ -167,8 +164,7 @@ impl<T: Send + 'static> FileSource<T> {
 
     /// Decodes each line with a [`Decode`] implementation. Other sources accept the same ones.
     pub fn with_decoder<D: Decode>(self, decoder: D) -> FileSource<D::Item> {
-        let decoder = Arc::new(decoder);
-        FileSource { record_decoder: Some(decoder.clone()), ..self.decode_pieces(decoder) }
+        self.decode_pieces(Arc::new(decoder))
     }
 
     /// Reads binary records of `bytes` bytes each instead of lines.
@@ -187,9 +183,10 @@ impl<T: Send + 'static> FileSource<T> {
         self
     }
 
-    /// Sets whether to read files that exist at the first start of the context. Default: only with edition 2.
+    /// Sets whether to read files that exist at the first start of the context. Default: yes. Lines that are appended to
+    /// skipped files are read.
     pub fn existing_files(mut self, taken: bool) -> Self {
-        self.settings.existing = Some(taken);
+        self.settings.existing = taken;
         self
     }
 
@@ -215,7 +212,7 @@ impl<T: Send + 'static> FileSource<T> {
     /// use millpond::source::{DataLoss, FileSource, Utf8};
     ///
     /// let lines = FileSource::directory("/var/spool/lines")
-    ///     .existing_files(true)
+    ///     .existing_files(false)
     ///     .future_files(true)
     ///     .quiet_time(Duration::from_secs(60))
     ///     .remember_window(Duration::from_secs(600))
@@ -295,18 +292,18 @@ impl<T: Send + 'static> FileSource<T> {
 
     fn decode_pieces<U>(self, decoder: Arc<dyn DecodePiece<U>>) -> FileSource<U> {
         let FileSource { place, format, settings, .. } = self;
-        FileSource { place, format, decoder, record_decoder: None, marker: None, settings, running: None }
-    }
-
-    fn record_framing(&self) -> released::Framing {
-        match self.format.framing {
-            Framing::FixedLength(length) => released::Framing::FixedLength(length),
-            _ => released::Framing::Lines { limit_bytes: self.format.limit_bytes() },
-        }
+        FileSource { place, format, decoder, marker: None, settings, running: None }
     }
 }
 
 impl<T> FileSource<T> {
+    /// Says that the decoder hands out the bytes of each line, so they are no text unless an encoding is set.
+    #[doc(hidden)]
+    pub fn of_bytes(mut self) -> Self {
+        self.settings.has_bytes = true;
+        self
+    }
+
     fn running(&mut self) -> Result<&mut Running> {
         self.running.as_mut().ok_or_else(|| Error::new(ErrorKind::Stopped, "a file source was used before its start"))
     }
@@ -341,11 +338,15 @@ impl<T: Send + 'static> Source for FileSource<T> {
 
     fn start(&mut self, start: SourceStart) -> Result<()> {
         let positions = start.positions.as_deref().unwrap_or_default();
-        let mut ledger = ledger::Ledger::decode(positions, self.place.store.root())?;
-        if positions.is_empty() {
-            ledger.head.habits = self.first_habits();
+        let ledger = ledger::Ledger::decode(positions, self.place.store.root())?;
+        if let Some(habits) = ledger.head.habits {
+            habits.apply(&mut self.place, &mut self.format, &self.settings);
+        } else {
+            self.place.local = self.place.local.take().map(LocalFiles::with_partitions);
+            if self.settings.has_bytes && !self.settings.has_encoding {
+                self.format.encoding = Encoding::BINARY;
+            }
         }
-        self.adopt(ledger.head.habits);
         self.running =
             Some(Running::start(self.place.clone(), self.format.clone(), self.settings.clone(), ledger, start)?);
         Ok(())
@@ -360,19 +361,9 @@ impl<T: Send + 'static> Source for FileSource<T> {
     }
 
     fn read(&mut self, plan: &Plan) -> Result<Vec<Arc<dyn SourcePartition<T>>>> {
-        let Some(&version) = plan.read.first() else { return Ok(Vec::new()) };
-        let reading = reading(&self.place, &self.format, &self.settings, self.running.as_ref());
-        if version >= plan::VERSION {
-            return Ok(reading.partitions(plan::decode(&plan.read)?, &self.decoder, self.marker));
-        }
-        let decoder = self.record_decoder.as_ref().ok_or_else(|| {
-            Error::configuration("an earlier release has planned this batch as lines. Start once with the former decoder, and stop gracefully")
-        })?;
-        let (mut partitions, on_malformed) = (Vec::<Arc<dyn SourcePartition<T>>>::new(), reading.on_malformed);
-        for ranges in released::partitions(plan, &reading, self.record_framing())? {
-            partitions.push(Arc::new(released::FilePartition { ranges, decoder: decoder.clone(), on_malformed }));
-        }
-        Ok(partitions)
+        let mut reading = reading(&self.place, &self.format, &self.settings, self.running.as_ref());
+        let partitions = decode_plan(&plan.read, &mut reading)?;
+        Ok(reading.partitions(partitions, &self.decoder, self.marker))
     }
 
     fn release(&mut self, committed: BatchTime) {
@@ -384,6 +375,11 @@ impl<T: Send + 'static> Source for FileSource<T> {
     fn stop_receiving(&mut self, _: std::time::Duration) -> Result<()> {
         self.running()?.stop_receiving();
         Ok(())
+    }
+
+    fn survey_partitions(&mut self) -> bool {
+        self.settings.surveys = true;
+        true
     }
 
     fn reload(&mut self) -> bool {
@@ -404,9 +400,10 @@ impl<T: Send + 'static> Source for FileSource<T> {
     }
 
     fn can_plan_again(&self, plan: &Plan, is_first: bool) -> bool {
-        let takes_existing =
-            self.running.as_ref().map(Running::takes_existing).or(self.settings.existing) == Some(true);
-        (takes_existing || !is_first) && is_in_files(plan, &self.place)
+        let has_skipped =
+            || ledger::Ledger::decode(&plan.positions, self.place.store.root()).map_or(true, |it| it.skips_files());
+        // A first plan fixes which files are skipped.
+        (!is_first || (self.settings.existing && !has_skipped())) && is_in_files(plan, &self.place)
     }
 
     fn was_withdrawn(&mut self, plan: &Plan) {
@@ -432,8 +429,8 @@ impl<T: Send + 'static> Source for FileSource<T> {
     fn feed(&self, records: Vec<FedRecord>) -> Result<Arc<dyn SourcePartition<T>>> {
         let fed = FedPartition {
             records: fed_bytes(records, &self.format),
-            singly: self.record_decoder.clone().map(|decoder| (decoder, self.record_framing())),
-            as_file: (self.decoder.clone(), self.format.clone()),
+            decoder: self.decoder.clone(),
+            format: self.format.clone(),
             on_malformed: self.settings.on_malformed,
         };
         Ok(marked::wrap(Arc::new(fed), self.marker))
@@ -448,6 +445,15 @@ fn reading(place: &Place, format: &Format, settings: &Settings, running: Option<
         losses: running.filter(|_| settings.on_lost == DataLoss::Skip).map(|running| running.report.losses.clone()),
         parked: running.map(|running| running.parked.clone()).unwrap_or_default(),
         has_refused: running.map(|running| running.has_refused.clone()).unwrap_or_default(),
+    }
+}
+
+/// Decodes the partitions of a plan of any version.
+fn decode_plan(bytes: &[u8], reading: &mut Reading) -> Result<Vec<Vec<plan::Part>>> {
+    match bytes.first() {
+        None => Ok(Vec::new()),
+        Some(..plan::VERSION) => legacy::translate(bytes, reading),
+        Some(_) => plan::decode(bytes),
     }
 }
 
@@ -466,24 +472,20 @@ fn fed_bytes(records: Vec<FedRecord>, format: &Format) -> Vec<Vec<u8>> {
 /// Records fed by a test. If the decoder needs a header, they are the lines of one file.
 struct FedPartition<T> {
     records: Vec<Vec<u8>>,
-    singly: Option<(Arc<dyn DecodeRun<T>>, released::Framing)>,
-    as_file: (Arc<dyn DecodePiece<T>>, Format),
+    decoder: Arc<dyn DecodePiece<T>>,
+    format: Format,
     on_malformed: OnMalformed,
 }
 
 impl<T: Send> SourcePartition<T> for FedPartition<T> {
     fn compute(&self, out: &mut dyn SourceOutput<T>) -> Result<()> {
         let (mut chunks, path) = (Chunks::new(out, self.on_malformed), Path::new("fed by the test"));
-        if let Some((decoder, framing)) = &self.singly {
-            for bytes in &self.records {
-                decoder.decode(Run { path, offset: 0, bytes, framing: *framing }, &mut chunks)?;
-            }
-        } else {
-            let (decoder, format) = &self.as_file;
-            decoder.decode_piece(
-                Piece { format, path, from: &Cursor::default(), bytes: &self.records.concat() },
-                &mut chunks,
-            )?;
+        let mut decode = |format: &Format, from: Cursor, bytes: &[u8]| {
+            self.decoder.decode_piece(Piece { format, path, from: &from, bytes }, &mut chunks)
+        };
+        match self.format.without_structure() {
+            Some(format) => self.records.iter().try_for_each(|bytes| decode(&format, Cursor::of_binary(0), bytes))?,
+            None => decode(&self.format, Cursor::default(), &self.records.concat())?,
         }
         chunks.finish().map(drop)
     }

@@ -12,7 +12,6 @@ use xxhash_rust::xxh3::xxh3_64;
 use super::marked::{self, Marker};
 use super::place::Place;
 use super::plan::{Part, Piece};
-use super::released::{self, malformed};
 use super::report::{Losses, lost};
 use super::rotation;
 use super::text::{Open, Parked, Text, in_memory, unreadable};
@@ -33,7 +32,7 @@ pub(super) struct Reading {
     /// Receives reports of lost files, if the program accepts losses.
     pub(super) losses: Option<Losses>,
     pub(super) parked: Parked,
-    /// A malformed record or a doubt has failed a partition.
+    /// A malformed record or a wrong header has failed a partition.
     pub(super) has_refused: Arc<AtomicBool>,
 }
 
@@ -109,7 +108,8 @@ impl Files {
         let path = place.full(&part.path);
         if let Some(damage) = &part.damage {
             let reason = format!("the file is damaged or cannot be decompressed: {damage}");
-            return out(Found::Damage(malformed(&path, 0, &[], reason)));
+            let (origin, value) = (format!("{}, byte 0", path.display()), Some(Vec::new()));
+            return out(Found::Damage(MalformedRecord { origin, reason, key: None, value, headers: Vec::new() }));
         }
         let mut pieces = &part.pieces[..];
         let Some(from) = pieces.first().map(|piece| piece.from.offset) else { return Ok(()) };
@@ -156,7 +156,6 @@ impl Files {
         while let Some((piece, others)) = pieces.split_first() {
             match text.next_bytes(piece.len) {
                 Ok(bytes) if xxh3_64(&bytes) == piece.hash => {
-                    released::report_differences(&bytes);
                     let format = &mut self.reading.format.clone();
                     piece.exceeded_limit.into_iter().for_each(|limit| format.set_limit_bytes(limit as usize));
                     out(Found::Piece(formats::Piece { format, path, from: &piece.from, bytes: &bytes }))?;

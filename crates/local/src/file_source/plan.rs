@@ -9,7 +9,7 @@ use crate::formats::Cursor;
 use millpond_connector::bytes::{Reader, Writer};
 use millpond_connector::error::Result;
 
-/// The version of plans and positions. Plans of versions 1 and 2 are in `released`.
+/// The version of plans and positions. Plans of versions 1 and 2 are in `legacy`.
 pub(crate) const VERSION: u8 = 3;
 
 /// Consecutive whole records of one text.

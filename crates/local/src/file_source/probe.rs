@@ -70,7 +70,7 @@ impl Probe<'_> {
         let (mark, is_same_version) = (&entry.mark, entry.file.version() == file.version());
         let verdict = |holds| Ok(if holds { Likeness::Holds } else { Likeness::Differs });
         let is_same_file = match self.place.identity(&entry.file) {
-            // An earlier release has not recorded it, but a file cannot have been read before it was made.
+            // The position does not have it, but a file cannot have been read before it was made.
             None => self.place.local.is_some() && file.created_ns.is_none_or(|ns| ns <= entry.file.mtime_ns),
             identity => identity == self.place.identity(file),
         };

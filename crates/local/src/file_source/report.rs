@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use millpond_connector::doubt::{Doubt, Doubts};
-use millpond_connector::error::{Error, ErrorKind, Result};
+use millpond_connector::error::{Error, ErrorKind};
 use millpond_connector::remedy::SKIP_LOST_FILE;
 use millpond_connector::source::{PassedOver, SourceEvents};
 
@@ -20,7 +20,7 @@ const WARNINGS_LIMIT: usize = 20;
 pub(super) enum Concern {
     /// Somebody has to act.
     Warning,
-    /// It is read later.
+    /// It is read later, or once it is renamed.
     Waiting,
     /// It is not meant to be read.
     Hint,
@@ -34,7 +34,7 @@ struct Note {
 
 pub(super) struct Report {
     pub(super) events: SourceEvents,
-    pub(super) doubts: Doubts,
+    doubts: Doubts,
     root: PathBuf,
     notes: BTreeMap<PathBuf, Note>,
     /// The newest notices and incidents, newest first.
@@ -60,15 +60,6 @@ impl Report {
             self.warn(path, &format!("is not read: {reason}"));
         }
         self.notes.insert(path.to_owned(), Note { concern, reason, is_current: true });
-    }
-
-    /// Reports a name that hides what may be data. Call it before [`pass_over`](Self::pass_over).
-    pub(super) fn hidden(&mut self, path: &Path) -> Result<()> {
-        if !self.notes.contains_key(path) {
-            doubt_hidden(&self.doubts, &self.root.join(path))?;
-        }
-        self.pass_over(path, Concern::Hint, "its name begins with `_`");
-        Ok(())
     }
 
     /// Reports a decision that is probably what the user wants.
@@ -132,11 +123,6 @@ impl Report {
     fn name(&self, path: &Path) -> String {
         self.root.join(path).components().as_path().display().to_string()
     }
-}
-
-pub(super) fn doubt_hidden(doubts: &Doubts, path: &Path) -> Result<()> {
-    let path = path.components().as_path().display();
-    doubts.raise(Doubt::HIDDEN_FILES, 1, format_args!("{path} is not read, because its name begins with `_`"))
 }
 
 /// Error for a file whose records are still needed. `path` is its full path.

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
 
 use super::absent::{self, Forgotten};
-use super::baseline::{Age, Baseline, just_after};
+use super::baseline::{Baseline, just_after};
 use super::cut::Limits;
 use super::entry::{Entry, Reach, Rest};
 use super::finished::Writing;
@@ -19,12 +19,12 @@ use super::probe::{Obstacle, Probe};
 use super::recognize::{Rotating, Surroundings, Undecided, recognize};
 use super::report::{Concern, Report};
 use super::settings::{BATCH_BYTES, Settings};
+use super::survey::{Planned, Survey};
 use super::take::{Partitions, Taking};
 use super::text::Parked;
 use crate::formats::Format;
 use crate::local_files::Arrivals;
 use millpond_connector::clock::Clock;
-use millpond_connector::doubt::Doubt;
 use millpond_connector::error::{Error, ErrorKind, Result};
 use millpond_connector::files::check_local_path;
 use millpond_connector::source::{Plan, PlanRequest, PlannedBatches, SourceStart, SourceStatus};
@@ -68,6 +68,11 @@ pub(super) struct Running {
     has_backlog: bool,
     /// A read has found the store away, and no listing has ended since. A further read would hold up its plan as long.
     is_away: bool,
+    /// The last listing has failed or is overdue, so files may wait that the source does not know of.
+    is_blind: bool,
+    survey: Survey,
+    /// The last plan has not confirmed its own batch, so the watermark needs another one.
+    holds_watermark: bool,
     pub(super) parked: Parked,
     pub(super) has_refused: Arc<AtomicBool>,
     pub(super) planned: PlannedBatches,
@@ -92,9 +97,6 @@ impl Running {
         }
         ledger.head.shares_names |= place.local.is_none();
         let by_name = settings.task.clone().filter(|task| ledger.head.shares_names && task.count > 1);
-        if by_name.is_some() && place.local.is_some() {
-            Doubt::FILES_BY_NAME.raise("an earlier release has divided these files among the tasks by name, so a file that is renamed can count twice")?;
-        }
         let largest = if settings.task.is_some() { CLUSTER_PART_BYTES } else { usize::MAX };
         Ok(Running {
             looks: Looks::start(&start.name, place.clone(), by_name)?,
@@ -119,6 +121,9 @@ impl Running {
             load_ms: None,
             awaits_listing: true,
             is_away: false,
+            is_blind: false,
+            survey: Survey::default(),
+            holds_watermark: false,
             parked: Parked::default(),
             has_refused: Arc::default(),
             planned: PlannedBatches::default(),
@@ -130,24 +135,38 @@ impl Running {
         if let Some(plan) = self.planned.again(request.time)? {
             return Ok(plan);
         }
-        let mut partitions = Vec::new();
+        let has_listed = self.is_receiving && self.refresh(request)?;
+        let (mut partitions, now_ms) = (Vec::new(), self.clock.now_ms());
         if self.is_receiving {
-            let has_listed = self.refresh(request)?;
             partitions = self.take(request);
             self.report.end_batch(has_listed);
             self.ledger.head.planned = Some(request.time);
         }
         if self.ledger.store_others(self.part_bytes) && self.listed.is_some() {
-            self.ledger.head.baseline = None;
+            (self.ledger.head.baseline, self.ledger.head.window) = (None, None);
         }
+        let watermark_ms = self.settings.surveys.then(|| self.surveyed_ms(request.time, now_ms));
+        // The engine takes a plan that reads nothing for one that the source was not asked for.
+        let says_nothing = partitions.is_empty() && watermark_ms.is_none();
         let plan = Plan {
             records: partitions.iter().flatten().map(Part::records).sum(),
-            read: if partitions.is_empty() { Vec::new() } else { plan::encode(&partitions) },
+            read: if says_nothing { Vec::new() } else { plan::encode(&partitions) },
             positions: self.ledger.positions(self.settings.listed_files, self.part_bytes),
+            watermark_ms,
             ..Plan::default()
         };
         self.planned.keep(request.time, &plan);
         Ok(plan)
+    }
+
+    /// Returns the time of the batch that this plan confirms, or 0.
+    fn surveyed_ms(&mut self, batch: BatchTime, now_ms: u64) -> u64 {
+        let planned = Planned { batch, now_ms, wall_ms: self.clock.wall_ms() };
+        let confirmed = (self.listed.is_some() && !self.is_blind)
+            .then(|| self.survey.advance(&mut self.ledger.entries, &self.queue, &self.settings, planned))
+            .flatten();
+        self.holds_watermark = confirmed != Some(batch);
+        confirmed.map_or(0, BatchTime::as_ms)
     }
 
     /// Returns the time of the oldest file that the batch may take, or the earliest possible time if the last batch has
@@ -209,7 +228,9 @@ impl Running {
 
     /// Lists the files, and returns whether a plan would neither read nor record anything.
     pub(super) fn is_idle(&mut self, request: &PlanRequest) -> Result<bool> {
-        let has_work = |source: &Self| source.awaits_listing || !source.queue.is_empty() || source.ledger.has_changes();
+        let has_work = |source: &Self| {
+            source.awaits_listing || source.holds_watermark || !source.queue.is_empty() || source.ledger.has_changes()
+        };
         if has_work(self) {
             return Ok(false);
         }
@@ -260,11 +281,13 @@ impl Running {
                     let what =
                         format!("the listing of {root} has not ended after {seconds} s. Check its server or its mount");
                     self.report.events.error(Error::new(ErrorKind::Retry, what));
+                    self.is_blind = true;
                 }
                 return Ok(false);
             }
             Err(error) if is_outage(&self.place, &error) => {
                 self.report.events.error(error);
+                self.is_blind = true;
                 return Ok(false);
             }
             Err(error) => return Err(error),
@@ -275,27 +298,22 @@ impl Running {
         let rank = |entry: &Entry| (!(entry.is_whole && entry.rest == Rest::Backlog), entry.live.due_ns);
         queue.sort_by_cached_key(|number| (rank(&entries[*number]), &entries[*number].file.path));
         self.listed = Some((request.time, queue.len()));
-        (self.awaits_listing, self.is_away) = (false, false);
+        (self.awaits_listing, self.is_away, self.is_blind) = (false, false, false);
         (self.queue, self.strays) = (queue.into(), strays(&self.ledger));
         Ok(true)
     }
 
-    pub(super) fn takes_existing(&self) -> bool {
-        self.settings.existing.unwrap_or_else(|| self.report.doubts.prevents(Doubt::EXISTING_FILES))
-    }
-
     fn first_baseline(&self, request: &PlanRequest) -> Baseline {
-        if self.takes_existing() {
+        if self.settings.existing {
             return Baseline::default();
         }
         let low = just_after(self.first_start.max(request.time - self.settings.remember));
         let started = (!is_manual(&*self.clock)).then(|| just_after(BatchTime::from_ms(self.started_ms.1)));
-        Baseline { low, newest: started.unwrap_or_default(), ..Baseline::default() }
+        Baseline { low, newest: started.unwrap_or_default() }
     }
 
     fn update(&mut self, look: Look) -> Result<()> {
         let (now_ms, is_first) = (self.clock.now_ms(), self.listed.is_none());
-        look.listing.underscored.iter().try_for_each(|path| self.report.hidden(path))?;
         self.report_listing(&look);
         self.place.local.iter().for_each(|files| self.arrivals.update(files, &look.listing.directories));
         let head = &mut self.ledger.head;
@@ -327,7 +345,7 @@ impl Running {
         if is_first {
             self.skip_old_files(known);
         }
-        absent::doubt_rewritten(&self.ledger.entries, &self.withdrawn, &self.place, &self.report)?;
+        absent::refuse_rewritten(&self.ledger.entries, &self.withdrawn, &self.place)?;
         self.withdrawn.clear();
         for entry in &mut self.ledger.entries {
             absent::judge(entry, (&self.place, &self.settings), &self.undecided, now_ms, &mut self.report)?;
@@ -338,6 +356,9 @@ impl Running {
 
     fn report_listing(&mut self, Look { listing, home, .. }: &Look) {
         let concern = if listing.files.is_empty() && self.listed.is_none() { Concern::Warning } else { Concern::Hint };
+        for path in &listing.underscored {
+            self.report.pass_over(path, Concern::Waiting, "its name begins with `_`, which hides it. Rename it");
+        }
         for (path, reason) in &listing.ignored {
             let is_hidden = path.iter().any(crate::local_files::is_hidden);
             self.report.pass_over(path, if is_hidden { Concern::Hint } else { concern }, reason);
@@ -366,10 +387,14 @@ impl Running {
         let mut skipped = 0;
         for entry in self.ledger.entries[known..].iter_mut().filter(|entry| entry.file.size > 0) {
             let file = &entry.file;
-            match baseline.judge(file, clock, clock - self.settings.remember) {
-                Age::New => continue,
-                Age::Old => skipped += 1,
-                Age::Unknown => self.report.incident(
+            let is_old = match &self.ledger.head.window {
+                Some(window) => window.was_read(baseline, file, clock, clock - self.settings.remember),
+                None => Some(baseline.is_old(file)),
+            };
+            match is_old {
+                Some(false) => continue,
+                Some(true) => skipped += 1,
+                None => self.report.incident(
                     &file.path,
                     "is older than the remember window, and may have been read before the upgrade. It is not read; if it is new, copy it to another name",
                 ),
@@ -379,18 +404,13 @@ impl Running {
             (entry.mark, entry.is_compressed) = sampled.unwrap_or((Mark::without_sums(file.size), false));
             (entry.rest, entry.live.is_dirty) = (Rest::Nothing, true);
         }
-        if skipped > 0 && !baseline.was_read {
-            if self.settings.existing.is_none() {
-                self.report.doubts.note(
-                    Doubt::EXISTING_FILES,
-                    skipped,
-                    "files from before the first start are not read",
-                );
-            }
+        if skipped > 0 && self.ledger.head.window.is_none() {
             let base = self.place.local.as_ref().map(|files| files.base()).unwrap_or_default();
             self.report.remember(
                 &base,
-                &format!("had {skipped} files before the first start, which only `existing_files` reads"),
+                &format!(
+                    "had {skipped} files before the first start, which are skipped because `existing_files` was off"
+                ),
             );
         }
     }
@@ -420,6 +440,7 @@ impl Running {
         {
             let (is_full, has_room) = (self.ledger.is_full(), self.ledger.changed_bytes() < self.part_bytes);
             let (entry, report) = (&mut self.ledger.entries[number], &mut self.report);
+            entry.live.is_refused = false;
             let due_ms = if entry.is_begun() || settings.future { 0 } else { entry.live.due_ns / 1_000_000 };
             if due_ms > until_ms {
                 if due_ms > self.clock.wall_ms().saturating_add(AHEAD_MS) {
@@ -434,6 +455,7 @@ impl Running {
                     "the record of files has reached {} MiB. Delete files that were read",
                     ledger::LIMIT_BYTES >> 20
                 );
+                entry.live.is_refused = true;
                 report.pass_over(&entry.file.path, Concern::Warning, reason);
             } else if entry.rest != Rest::Unfinished || taking.writing.is_finished(entry) {
                 match (has_room && !taking.limits.are_reached()).then(|| taking.take(entry)) {
@@ -457,7 +479,10 @@ impl Running {
                         report.events.error(error);
                         (self.has_backlog, self.is_away) = (true, true);
                     }
-                    Some(Err(Obstacle::Failed(error))) => report.pass_over(&entry.file.path, Concern::Warning, error),
+                    Some(Err(Obstacle::Failed(error))) => {
+                        entry.live.is_refused = true;
+                        report.pass_over(&entry.file.path, Concern::Warning, error);
+                    }
                 }
             }
             let entry = &self.ledger.entries[number];

@@ -12,10 +12,12 @@ pub(super) const BATCH_BYTES: u64 = 64 << 20;
 pub(super) struct Settings {
     pub(super) on_malformed: OnMalformed,
     pub(super) on_lost: DataLoss,
-    pub(super) existing: Option<bool>,
+    pub(super) existing: bool,
     pub(super) has_encoding: bool,
     pub(super) has_bytes: bool,
     pub(super) future: bool,
+    /// Watermarks follow this source.
+    pub(super) surveys: bool,
     pub(super) remember: Duration,
     pub(super) quiet: Duration,
     pub(super) batch_bytes: u64,
@@ -31,10 +33,11 @@ impl Default for Settings {
         Settings {
             on_malformed: OnMalformed::Stop,
             on_lost: DataLoss::Stop,
-            existing: None,
+            existing: true,
             has_encoding: false,
             has_bytes: false,
             future: false,
+            surveys: false,
             remember: Duration::from_secs(60),
             quiet: Duration::from_secs(10),
             batch_bytes: BATCH_BYTES,

@@ -9,6 +9,7 @@ mod ledger;
 mod patterns;
 mod site;
 mod stores;
+mod surveys;
 
 use std::fs::{self, File};
 use std::path::PathBuf;
@@ -324,7 +325,7 @@ fn the_log_keeps_the_content_of_small_files_within_its_limit() {
 }
 
 #[test]
-fn existing_files_are_taken_if_asked() {
+fn existing_files_are_taken_unless_that_is_turned_off() {
     let folder = Folder::new();
     folder.put("old", "old\n", 100);
     let at_1000_s = |source| {
@@ -333,8 +334,8 @@ fn existing_files_are_taken_if_asked() {
             start.first_start = BatchTime::from_ms(1_000_000);
         })
     };
-    assert_eq!(batch(&mut at_1000_s(FileSource::directory(folder.path())), 1_001_000), [""; 0]);
-    assert_eq!(batch(&mut at_1000_s(FileSource::directory(folder.path()).existing_files(true)), 1_001_000), ["old"]);
+    assert_eq!(batch(&mut at_1000_s(FileSource::directory(folder.path()).existing_files(false)), 1_001_000), [""; 0]);
+    assert_eq!(batch(&mut at_1000_s(FileSource::directory(folder.path())), 1_001_000), ["old"]);
 }
 
 #[test]

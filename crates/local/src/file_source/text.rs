@@ -12,7 +12,7 @@ use millpond_connector::error::{Error, Result};
 use millpond_wal::durable::input_failed;
 
 /// Number of bytes by which a compression is recognized.
-const MAGIC_BYTES: u64 = 16;
+const MAGIC_BYTES: u64 = 4;
 /// Maximum number of compressed files that stay open between batches.
 const PARKED_LIMIT: usize = 4;
 

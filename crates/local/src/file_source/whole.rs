@@ -8,15 +8,13 @@ use super::cut::{Cut, Limits};
 use super::partition::Reading;
 use super::place::Place;
 use super::plan::Part;
-use super::report::doubt_hidden;
 use super::take::split;
 use super::text::{Parked, Text, unreadable};
 use crate::formats::{Compression, DecodePiece, Encoding, Format, Framing};
 use crate::local_files::{LocalFiles, stored};
 use millpond_connector::Result;
 use millpond_connector::batch::{BatchContent, BatchInput, BatchSource};
-use millpond_connector::doubt::Doubts;
-use millpond_connector::files::{FileStore, StoredFile};
+use millpond_connector::files::StoredFile;
 use millpond_connector::source::{OnMalformed, SourcePartition, Utf8};
 use millpond_wal::durable::content_hash;
 use millpond_wal::durable::input_failed;
@@ -28,10 +26,10 @@ type Partitions<T> = Vec<Arc<dyn SourcePartition<T>>>;
 
 /// Reads the lines of text files as a data set for `BatchContext::source`.
 ///
-/// The path can be a file, a directory (hidden files are skipped), or a pattern such as `logs/2024-*/*.txt`. Files are
+/// The path can be a file, a directory (with its subdirectories named `key=value`, and without hidden files), or a pattern such as `logs/2024-*/*.txt`. Files are
 /// read in path order, and split into partitions of about 4 MiB. Text that is not valid UTF-8, or a line longer than 16
-/// MiB, fails the task that reads it. Files such as `part-00000`, which `save_as_text_file` writes, are read exactly: no
-/// encoding or compression is guessed from their content.
+/// MiB, fails the task that reads it. Files such as `part-00000`, which `save_as_text_file` writes, are read exactly: their
+/// first bytes are no byte order mark and no signature of a compression.
 ///
 /// ```
 /// use millpond::source::TextFiles;
@@ -113,11 +111,7 @@ fn is_saved_part(path: &Path) -> bool {
 
 /// Finds the files in path order, and the store that they are in.
 fn find(path: &Path) -> Result<(LocalFiles, Vec<StoredFile>)> {
-    let visible = |files: &LocalFiles| {
-        let (listing, doubts) = (files.walk(&mut |_| Ok(true), true)?, Doubts::here().at("text_file"));
-        listing.underscored.iter().try_for_each(|path| doubt_hidden(&doubts, &files.root().join(path)))?;
-        listing.complete()
-    };
+    let visible = |files: &LocalFiles| files.clone().with_partitions().walk(&mut |_| Ok(true), true)?.complete();
     let (store, mut files) = match std::fs::metadata(path) {
         Ok(metadata) if metadata.is_dir() => {
             let store = LocalFiles::directory(path);

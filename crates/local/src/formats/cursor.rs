@@ -41,10 +41,18 @@ pub(super) enum Stage {
 }
 
 impl Cursor {
+    /// Returns the start of a record in a binary file.
+    pub(crate) fn of_binary(offset: u64) -> Self {
+        Cursor { offset, units: Units::Binary, stage: Stage::Top, ..Cursor::default() }
+    }
+
     /// Whether `bytes`, which begin here, add to a record that was taken without its end.
     pub(crate) fn continues_taken_record(&self, bytes: &[u8]) -> bool {
-        let text = self.units.narrowed(&bytes[..bytes.len().min(2)], false);
-        self.is_cut && !text.is_empty() && self.rest.is_none_or(|mut rest| rest.end(&text, self.dialect()) != Some(0))
+        let text = self.units.narrowed(&bytes[..bytes.len().min(4)], false);
+        let ends = |mut rest: Search| {
+            rest.end(&text, self.dialect()) == Some(0) || (rest == Search::BinaryLine && text.starts_with(b"\r\n"))
+        };
+        self.is_cut && !text.is_empty() && !self.rest.is_some_and(ends)
     }
 
     /// Whether this place is inside a record that has exceeded the limit.

@@ -1,100 +1,101 @@
-//! Recognizes the encoding of a file by its first bytes, and converts records to UTF-8.
+//! Converts records to UTF-8. The byte order mark of their file decides, or else the setting.
 
 use std::borrow::Cow;
 use std::str::FromStr;
 
+use encoding_rs::{UTF_8, UTF_16BE, UTF_16LE};
 use millpond_connector::error::{Error, Result};
 
-/// Maximum number of bytes of the first line that show what a file is.
-pub(super) const HEAD_BYTES: usize = 512;
+/// Number of bytes of the first line that show the units of a file.
+pub(super) const HEAD_BYTES: usize = 4;
 
 /// Follows the reason why a record that is not UTF-8 is malformed.
 pub(super) const ADVICE: &str = "If the file has another encoding, set `encoding`, for example to windows-1252";
-
-/// The characters of the bytes 0x80 to 0x9f in Windows-1252. All others are those of Latin-1.
-const WINDOWS_1252: &str = "€\u{81}‚ƒ„…†‡ˆ‰Š‹Œ\u{8d}Ž\u{8f}\u{90}‘’“”•–—˜™š›œ\u{9d}žŸ";
+const UNMARKED: &str = "the file looks like UTF-16 without a byte order mark. Set `encoding` to utf-16le or utf-16be";
 
 /// The encoding of files that have no byte order mark.
 ///
-/// Parse it from a name: `utf-8`, `utf-16le`, `utf-16be`, `windows-1252`, `latin-1` or `binary`. The feature `encodings`
-/// adds the others that browsers know, such as `windows-1251`, `shift_jis` and `gbk`.
+/// Parse it from a name that browsers know, such as `utf-16le`, `windows-1252`, `latin-1`, `shift_jis` or `gbk`, or from `binary`.
 ///
 /// ```
 /// use millpond::source::Encoding;
 /// assert_eq!("Latin-1".parse::<Encoding>()?, Encoding::WINDOWS_1252);
 /// # Ok::<(), millpond::Error>(())
 /// ```
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct Encoding(Kind);
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Encoding {
+    /// `None` for binary records.
+    text: Option<&'static encoding_rs::Encoding>,
+    /// Only the stored habits of a source set this. UTF-16 then needs no mark, and a record that is valid UTF-8 stays as it is.
+    pub(crate) is_guessed: bool,
+}
 
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-enum Kind {
-    #[default]
-    Utf8,
-    Windows1252,
-    Units(Units),
-    #[cfg(feature = "encodings")]
-    Other(&'static encoding_rs::Encoding),
+impl Default for Encoding {
+    fn default() -> Self {
+        Encoding::UTF_8
+    }
 }
 
 impl Encoding {
     /// The default.
-    pub const UTF_8: Encoding = Encoding(Kind::Utf8);
-    /// What Windows saves in Western Europe and America. It includes Latin-1. A record that is valid UTF-8 stays as it is.
-    pub const WINDOWS_1252: Encoding = Encoding(Kind::Windows1252);
+    pub const UTF_8: Encoding = Encoding::of(Some(&encoding_rs::UTF_8_INIT));
+    /// What Windows saves in Western Europe and America. It includes Latin-1.
+    pub const WINDOWS_1252: Encoding = Encoding::of(Some(&encoding_rs::WINDOWS_1252_INIT));
     /// No text: the first bytes mean nothing special, and only `\n` or `\r\n` ends a line.
-    pub const BINARY: Encoding = Encoding(Kind::Units(Units::Binary));
+    pub const BINARY: Encoding = Encoding::of(None);
 
-    /// Returns the units of a file and the length of its byte order mark, or why it is no text. `head` is the start of
-    /// its first line.
-    pub(super) fn recognize(self, head: &[u8]) -> Result<(Units, usize), &'static str> {
-        // The high bytes of Latin, Cyrillic, Hebrew and Arabic. 1 to 3 are the separators of Hive.
-        let is_unit = |low: u8, high: u8| low >= b'\t' && matches!(high, 0 | 4..=6);
-        Ok(match (head, self.0) {
-            (_, Kind::Units(Units::Binary)) => (Units::Binary, 0),
-            ([0xff, 0xfe, 0, 0, ..] | [0, 0, 0xfe, 0xff, ..], _) => return Err("the file is UTF-32. Save it as UTF-8"),
-            ([0xef, 0xbb, 0xbf, ..], _) => (Units::Utf8, 3),
-            ([0xff, 0xfe, ..], _) => (Units::Utf16Le, 2),
-            ([0xfe, 0xff, ..], _) => (Units::Utf16Be, 2),
-            ([0xd0, 0xcf, 0x11, 0xe0, ..], _) => {
-                return Err("the file is a document of Microsoft Office. Save it as CSV");
-            }
-            ([b'P', b'A', b'R', b'1', 0x15, ..], _) => return Err("the file is Parquet. Export it as CSV or JSON"),
-            ([0x1f, 0x8b, 8, ..], _) => return Err("the file is compressed twice. Decompress it first"),
-            _ if matches!(head.get(256..263), Some(b"\0ustar\0" | b"\0ustar ")) => {
-                return Err("the file is a tar archive. Unpack it first");
-            }
-            (_, Kind::Units(units)) => (units, 0),
-            (&[a, b, c, d, ..], _) if is_unit(a, b) && is_unit(c, d) => (Units::Utf16Le, 0),
-            (&[a, b, c, d, ..], _) if is_unit(b, a) && is_unit(d, c) => (Units::Utf16Be, 0),
-            ([b' '..=0xff, 0], _) => (Units::Utf16Le, 0),
-            ([0, b' '..=0xff, 0], _) => (Units::Utf16Be, 0),
-            _ => (Units::Bytes, 0),
-        })
+    const fn of(text: Option<&'static encoding_rs::Encoding>) -> Self {
+        Encoding { text, is_guessed: false }
+    }
+
+    /// Returns the units of a file and the length of its byte order mark, or why the setting cannot be right. `head` is the start
+    /// of its first line.
+    pub(super) fn units(self, head: &[u8]) -> Result<(Units, usize), &'static str> {
+        let Some(declared) = self.text else { return Ok((Units::Binary, 0)) };
+        let (encoding, mark) = encoding_rs::Encoding::for_bom(head).unwrap_or((declared, 0));
+        let units = match encoding {
+            _ if encoding == UTF_16LE => Units::Utf16Le,
+            _ if encoding == UTF_16BE => Units::Utf16Be,
+            _ if mark > 0 => Units::Utf8,
+            _ => match unmarked_utf_16(head) {
+                None => Units::Bytes,
+                Some(units) if self.is_guessed => units,
+                Some(_) => return Err(UNMARKED),
+            },
+        };
+        Ok((units, mark))
     }
 
     /// Converts a record to UTF-8. What should be UTF-8 already is not checked.
     #[inline]
     pub(super) fn convert(self, units: Units, bytes: &[u8]) -> Result<Cow<'_, [u8]>, String> {
-        let text: String = match (units, self.0) {
-            (Units::Utf16Le | Units::Utf16Be, _) => {
-                // Half a unit becomes an unpaired surrogate.
-                let characters = char::decode_utf16(bytes.chunks(2).map(|pair| units.unit(pair).unwrap_or(0xd800)));
-                characters.collect::<Result<_, _>>().map_err(|_| "not UTF-16, unlike the start of the file")?
-            }
-            (Units::Bytes, Kind::Windows1252) if str::from_utf8(bytes).is_err() => {
-                let special = |byte: u8| WINDOWS_1252.chars().nth(byte.checked_sub(0x80)?.into());
-                bytes.iter().map(|byte| special(*byte).unwrap_or(char::from(*byte))).collect()
-            }
-            // Short texts in an encoding with several bytes per character are often valid UTF-8 by chance.
-            #[cfg(feature = "encodings")]
-            (Units::Bytes, Kind::Other(other)) if !other.is_single_byte() || str::from_utf8(bytes).is_err() => {
-                let text = other.decode_without_bom_handling_and_without_replacement(bytes);
-                text.ok_or_else(|| format!("not {}. {ADVICE}", other.name()))?.into_owned()
-            }
+        let stays = |declared: &'static encoding_rs::Encoding| {
+            declared == UTF_8 || (self.is_guessed && declared.is_single_byte() && str::from_utf8(bytes).is_ok())
+        };
+        let encoding = match (units, self.text) {
+            (Units::Utf16Le, _) => UTF_16LE,
+            (Units::Utf16Be, _) => UTF_16BE,
+            (Units::Bytes, Some(declared)) if !stays(declared) => declared,
             _ => return Ok(Cow::Borrowed(bytes)),
         };
-        Ok(Cow::Owned(text.into_bytes()))
+        match encoding.decode_without_bom_handling_and_without_replacement(bytes) {
+            Some(Cow::Borrowed(text)) => Ok(Cow::Borrowed(text.as_bytes())),
+            Some(Cow::Owned(text)) => Ok(Cow::Owned(text.into_bytes())),
+            None => Err(format!("not {}. {ADVICE}", encoding.name())),
+        }
+    }
+}
+
+/// Such text is also valid UTF-8, so it would be misread without an error.
+fn unmarked_utf_16(head: &[u8]) -> Option<Units> {
+    // The high bytes of Latin, Cyrillic, Hebrew and Arabic. 1 to 3 are the separators of Hive.
+    let is_unit = |low: u8, high: u8| low >= b'\t' && matches!(high, 0 | 4..=6);
+    match *head {
+        [a, b, c, d, ..] if is_unit(a, b) && is_unit(c, d) => Some(Units::Utf16Le),
+        [a, b, c, d, ..] if is_unit(b, a) && is_unit(d, c) => Some(Units::Utf16Be),
+        [b' '..=0xff, 0] => Some(Units::Utf16Le),
+        [0, b' '..=0xff, 0] => Some(Units::Utf16Be),
+        _ => None,
     }
 }
 
@@ -102,30 +103,22 @@ impl FromStr for Encoding {
     type Err = Error;
 
     fn from_str(name: &str) -> Result<Self> {
-        Ok(Encoding(match &*name.to_lowercase().replace(['-', '_', ' '], "") {
-            "utf8" | "utf8sig" | "ascii" => Kind::Utf8,
-            "utf16" | "utf16le" => Kind::Units(Units::Utf16Le),
-            "utf16be" => Kind::Units(Units::Utf16Be),
-            "windows1252" | "cp1252" | "latin1" | "iso88591" => Kind::Windows1252,
-            "binary" => Kind::Units(Units::Binary),
-            _ => other(name).map_err(|more| {
-                let known = "utf-8, utf-16le, utf-16be, windows-1252 or binary";
-                Error::configuration(format!("the encoding `{name}` is not known. Use {known}, or {more}"))
-            })?,
-        }))
+        // Python spells some names with other marks than browsers do.
+        let plain = name.to_lowercase().replace(['-', '_', ' '], "");
+        let labels = match &*plain {
+            "binary" => return Ok(Encoding::BINARY),
+            "utf8sig" | "ascii" => return Ok(Encoding::UTF_8),
+            _ => [name.replace('_', "-"), plain.replace("utf", "utf-").replace("windows", "windows-")],
+        };
+        let found = labels.iter().find_map(|label| encoding_rs::Encoding::for_label(label.as_bytes()));
+        let found = found.filter(|found| found.is_ascii_compatible() || [UTF_16LE, UTF_16BE].contains(found));
+        found.map(|found| Encoding::of(Some(found))).ok_or_else(|| {
+            Error::configuration(format!(
+                "the encoding `{name}` is not known. Use binary, or a name that browsers know, such as utf-8, utf-16le, \
+                 windows-1252, shift_jis or gbk"
+            ))
+        })
     }
-}
-
-#[cfg(feature = "encodings")]
-fn other(name: &str) -> Result<Kind, &'static str> {
-    let found = encoding_rs::Encoding::for_label(name.replace('_', "-").as_bytes());
-    let found = found.filter(|found| found.is_ascii_compatible());
-    found.map(Kind::Other).ok_or("a name that browsers know, such as windows-1251, shift_jis, euc-kr or gbk")
-}
-
-#[cfg(not(feature = "encodings"))]
-fn other(_: &str) -> Result<Kind, &'static str> {
-    Err("build Millpond with the feature `encodings`")
 }
 
 /// What the text of a file consists of.

@@ -4,7 +4,7 @@
 //! walk sees only what the first has consumed, so no decision may depend on later bytes. The settings that an error can
 //! advise (encoding, decimal mark, order of dates) move no record boundary, so they work on a planned piece.
 //!
-//! - `compression` recognizes and decompresses files, and `encoding` does the same for text
+//! - `compression` recognizes and decompresses files, and `encoding` converts their text
 //! - `cursor` is a place between two records, and `ends` finds the end of one
 //! - `walk` goes from record to record, with the decisions of `json` and `csv`
 //! - `piece` decodes records
@@ -30,6 +30,7 @@ pub(crate) use self::piece::{DecodePiece, Piece, Rows};
 
 use std::sync::Arc;
 
+use millpond_connector::Legacy;
 use serde::de::DeserializeOwned;
 
 /// How a file is split into records. A record of more than `limit_bytes` is malformed.
@@ -50,8 +51,8 @@ pub(crate) enum Framing {
 pub(crate) struct Format {
     pub(crate) framing: Framing,
     pub(crate) encoding: Encoding,
-    /// A lone CR ends lines only in a file without LF.
-    pub(crate) prefers_line_feeds: bool,
+    /// A lone CR ends lines even in a file that has LF. Only the stored habits of a source set this.
+    pub(crate) splits_at_lone_returns: bool,
 }
 
 impl Format {
@@ -59,8 +60,18 @@ impl Format {
         Format {
             framing: Framing::Lines { limit_bytes: 16 << 20 },
             encoding: Encoding::UTF_8,
-            prefers_line_feeds: false,
+            splits_at_lone_returns: false,
         }
+    }
+
+    /// Returns the format that hands each line or binary record to the decoder as it is; `None` for rows, which need a header.
+    pub(crate) fn without_structure(&self) -> Option<Format> {
+        let framing = match self.framing {
+            Framing::Csv { .. } => return None,
+            Framing::FixedLength(length) => Framing::FixedLength(length),
+            _ => Framing::Lines { limit_bytes: self.limit_bytes() },
+        };
+        Some(Format { framing, encoding: Encoding::BINARY, ..Format::lines() })
     }
 
     /// Returns the maximum length of a record.
@@ -115,6 +126,6 @@ impl Format {
         let (Framing::Csv { layout, .. }, Some(header)) = (&self.framing, &cursor.header) else {
             return Ok(Vec::new());
         };
-        Ok(csv::Table::new(layout, Some(header), self.encoding, cursor.units)?.columns)
+        Ok(csv::Table::new(layout, Some(header), self.encoding, cursor.units, Legacy::none())?.columns)
     }
 }

@@ -4,14 +4,15 @@ use std::borrow::Cow;
 use std::path::Path;
 use std::sync::Arc;
 
-use millpond_connector::doubt::{Doubt, Doubts};
-use millpond_connector::error::Result;
+use millpond_connector::error::{Error, Result};
 use millpond_connector::source::{Chunks, Decode, MalformedRecord, RecordDetails, RecordRef, parsed_later};
 
-use super::csv::{DecodeRow, Layout, Table};
+use super::csv::{DecodeRow, Layout, ONLY_ROW, Repetition, Table};
 use super::encoding::{ADVICE, Units};
 use super::walk::Record;
-use super::{Cursor, Format, Framing};
+use super::{Cursor, Format};
+
+const SET_HEADER: &str = "Set `header_line` to the number of the header's line. If the file has no header, set `columns`, or turn `header` off";
 
 /// Exactly the bytes that consecutive scans have consumed.
 #[derive(Clone, Copy, Debug)]
@@ -31,11 +32,8 @@ pub(crate) trait DecodePiece<T>: Send + Sync {
 
 impl<D: Decode> DecodePiece<D::Item> for D {
     fn decode_piece(&self, piece: Piece<'_>, out: &mut Chunks<'_, D::Item>) -> Result<()> {
-        let path = piece.path.to_string_lossy();
-        let (mut is_after_cr, mut splits, mut has_line_feed) = (false, 0, false);
+        let (path, legacy) = (piece.path.to_string_lossy(), out.legacy().clone());
         piece.format.for_each(piece.from, piece.bytes, |record, cursor| {
-            splits += u64::from(std::mem::replace(&mut is_after_cr, cursor.is_after_cr));
-            has_line_feed |= !cursor.is_after_cr && cursor.rest.is_none();
             let text = match piece.text(&record, cursor) {
                 Ok(text) => text,
                 Err(reason) => return out.reject(|| piece.malformed(&record, record.bytes, reason)),
@@ -43,7 +41,7 @@ impl<D: Decode> DecodePiece<D::Item> for D {
             if !out.admits(|| piece.malformed(&record, &text, String::new())) {
                 return Ok(());
             }
-            match self.decode(&record.for_decoder(&path, &text)) {
+            match self.decode(&record.for_decoder(&path, &text).with_legacy(&legacy)) {
                 Ok(item) => out.push(item),
                 Err(reason) => out.failed(reason, |reason| {
                     let is_text = record.line.is_some() && cursor.units == Units::Bytes;
@@ -52,10 +50,6 @@ impl<D: Decode> DecodePiece<D::Item> for D {
                 }),
             }
         })?;
-        if splits > 0 && has_line_feed && matches!(piece.format.framing, Framing::Lines { .. }) {
-            let detail = format!("a lone CR splits a line of {path}, whose other lines end with LF");
-            Doubts::here().note(Doubt::LONE_CARRIAGE_RETURN, splits, detail);
-        }
         Ok(())
     }
 }
@@ -68,69 +62,57 @@ pub(crate) struct Rows<D> {
 
 impl<D: DecodeRow> DecodePiece<D::Item> for Rows<D> {
     fn decode_piece(&self, piece: Piece<'_>, out: &mut Chunks<'_, D::Item>) -> Result<()> {
-        let (path, mut table, mut is_checked) = (piece.path.to_string_lossy(), None, false);
+        let (path, legacy, mut table) = (piece.path.to_string_lossy(), out.legacy().clone(), None);
+        let stop = |what: &str| if legacy.is_committed { Ok(()) } else { Err(piece.refuse(what)) };
         let passed = piece.format.for_each(piece.from, piece.bytes, |record, cursor| {
             let further_lines = cursor.lines.saturating_sub(record.line.unwrap_or_default());
             let text = match piece.text(&record, cursor) {
                 Ok(text) => text,
+                Err(reason) if reason == ONLY_ROW => return stop(&reason),
                 Err(reason) => {
                     piece.lose(record.line, &reason, further_lines);
                     return out.reject(|| piece.malformed(&record, record.bytes, reason));
                 }
             };
+            let (header, encoding) = (cursor.header.as_deref(), piece.format.encoding);
+            let table = table.get_or_insert_with(|| Table::new(&self.layout, header, encoding, cursor.units, &legacy));
+            match table.as_ref().ok().and_then(|table| table.repetition(&text)) {
+                Some(Repetition::SameOrder) => return Ok(()),
+                Some(Repetition::OtherOrder) => stop(&format!(
+                    "line {} is a second header, with the columns in another order. Divide the file there",
+                    record.line.unwrap_or_default()
+                ))?,
+                None => {}
+            }
             if !out.admits(|| piece.malformed(&record, &text, String::new())) {
                 return Ok(());
-            }
-            let new = || Table::new(&self.layout, cursor.header.as_deref(), piece.format.encoding, cursor.units);
-            let table = table.get_or_insert_with(new);
-            if let Some((doubt, what)) =
-                table.as_ref().ok().and_then(|table| table.doubt(&text, further_lines > 0 || cursor.is_cut))
-            {
-                piece.raise(Doubts::here(), doubt, &format!("line {} {what}", record.line.unwrap_or_default()))?;
             }
             let row = table.as_mut().map_err(|why| why.clone()).and_then(|it| it.row(&text));
             if let Err(reason) = &row {
                 piece.lose(record.line, reason, further_lines);
             }
-            let decoded = self.decoder.decode_row(row, &record.for_decoder(&path, &text));
+            let decoded = self.decoder.decode_row(row, &record.for_decoder(&path, &text).with_legacy(&legacy));
             if let Some(lack) = table.as_mut().ok().and_then(|table| table.lack.take()) {
-                piece.raise(Doubts::here(), Doubt::MISSING_COLUMN, &lack)?;
+                stop(&lack)?;
             }
             match decoded {
-                Ok(item) => {
-                    if let Ok(table) = table
-                        && table.is_total(&text)
-                        && table.row(&text).is_ok_and(|row| self.decoder.is_record(row))
-                    {
-                        let what = format!("line {} may be a row of totals", record.line.unwrap_or_default());
-                        piece.raise(Doubts::here(), Doubt::TOTAL_ROW, &what)?;
-                    }
-                    if let Ok(table) = table
-                        && !std::mem::replace(&mut is_checked, true)
-                    {
-                        for (field, what) in table.unfilled(|field| self.decoder.may_default(field)) {
-                            piece.raise(Doubts::here().part(field), Doubt::UNFILLED_FIELD, &what)?;
-                        }
-                    }
-                    out.push(item)
-                }
+                Ok(item) => out.push(item),
                 Err(reason) => out.reject(|| piece.malformed(&record, &text, reason)),
             }
         })?;
         piece.lose(Some(piece.from.lines + 1), "a closing quote is missing further up", passed.lines);
-        Doubts::here().note(Doubt::REPEATED_HEADER, passed.repeated_headers, format_args!("{path} repeats its header"));
-        passed.doubt.map_or(Ok(()), |what| piece.raise(Doubts::here(), Doubt::DOUBTFUL_HEADER, &what))
+        passed.guess.map_or(Ok(()), |what| stop(&format!("{what}. {SET_HEADER}")))
     }
 }
 
 impl Piece<'_> {
-    /// A refusal counts as malformed input, which a correction of the file or of a setting can mend.
+    /// Returns an error that stops even a source that skips malformed records. A correction of the file or of a setting mends it,
+    /// so it counts as malformed input.
     #[cold]
-    fn raise(&self, doubts: Doubts, doubt: Doubt, what: &str) -> Result<()> {
+    fn refuse(&self, what: &str) -> Error {
         let path = self.path.to_string_lossy();
-        doubts
-            .raise(doubt, 1, format_args!("in {path}, {what}"))
-            .inspect_err(|_| parsed_later::note_malformed(&path, 1))
+        parsed_later::note_malformed(&path, 1);
+        Error::configuration(format!("in {path}, {what}"))
     }
 
     /// Reports the lines that a malformed row has after its first one. Each of them may have been a row.

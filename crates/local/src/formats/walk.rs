@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use memchr::{memchr, memchr_iter, memchr2_iter, memchr3, memrchr};
+use millpond_connector::Legacy;
 use millpond_connector::error::Result;
 
 use super::csv::{Layout, Table, Top};
@@ -30,9 +31,8 @@ pub(super) struct Record<'a> {
 /// What a walk through CSV has left out or guessed.
 #[derive(Default)]
 pub(super) struct Passed {
-    /// Why the header is doubtful.
-    pub(super) doubt: Option<String>,
-    pub(super) repeated_headers: u64,
+    /// Why the header may be the wrong row.
+    pub(super) guess: Option<String>,
     /// The lines of rows beyond their limit.
     pub(super) lines: u64,
 }
@@ -58,11 +58,11 @@ impl Format {
             }
             count
         });
-        // From a single character, the second walk could not recognize UTF-16 without a byte order mark.
+        // From a single character, the second walk could not tell UTF-16 without a byte order mark.
         if is_first && count == 0 && !is_complete && (cursor.offset, cursor.units.width()) == (2, 2) {
             *cursor = Cursor::default();
         }
-        // A header that only an unfinished row has confirmed would be a doubtful only row in the second walk.
+        // A header that only an unfinished row has confirmed would be the only row in the second walk.
         if let Some(from) = from.filter(|from| count == 0 && from.header != cursor.header) {
             let piece = &bytes[..(cursor.offset - from.offset) as usize];
             if self.walk(&mut from.clone(), piece, true, |walk| walk.next().is_some()) {
@@ -94,7 +94,7 @@ impl Format {
         let (mut skipped, mut fault) = ((cursor.offset as usize % cursor.units.width()).min(bytes.len()), None);
         if cursor.stage == Stage::Start && !bytes.is_empty() && !matches!(self.framing, Framing::FixedLength(_)) {
             // A writer that does not append leaves a hole of zeros when its log is truncated.
-            if matches!(self.encoding.recognize(&[]), Ok((Units::Bytes | Units::Utf8, _)))
+            if matches!(self.encoding.units(&[]), Ok((Units::Bytes | Units::Utf8, _)))
                 && (cursor.offset > 0 || bytes.starts_with(&[0; 4]))
             {
                 skipped = bytes.iter().take_while(|byte| **byte == 0).count();
@@ -103,7 +103,7 @@ impl Format {
             let is_long = cursor.offset + skipped as u64 > self.limit_bytes() as u64;
             let head = &bytes[skipped..bytes.len().min(skipped + HEAD_BYTES)];
             let end = Search::Line.end(head, None).or((is_complete || head.len() == HEAD_BYTES).then_some(head.len()));
-            match end.map(|end| self.encoding.recognize(if is_after_hole { &[] } else { &head[..end] })) {
+            match end.map(|end| self.encoding.units(if is_after_hole { &[] } else { &head[..end] })) {
                 Some(Ok((units, _))) if is_long && line_end_length(head) > 0 => {
                     (cursor.units, fault) = (units, Some(FaultAtStart::LongLine));
                 }
@@ -184,7 +184,7 @@ impl<'a> Walk<'a> {
     #[cfg_attr(not(debug_assertions), inline)]
     fn line(&mut self) -> Option<Record<'a>> {
         self.reach_record()?;
-        if self.cursor.units != Units::Binary && (!self.format.prefers_line_feeds || self.lacks_line_feeds()) {
+        if self.cursor.units != Units::Binary && (self.format.splits_at_lone_returns || self.lacks_line_feeds()) {
             return self.take(Search::Line);
         }
         let text = self.text;
@@ -248,7 +248,6 @@ impl<'a> Walk<'a> {
                 && record.fault.is_none()
                 && self.has_usable_header(layout)
             {
-                self.passed.repeated_headers += 1;
                 continue;
             }
             if record.fault.is_some() || !is_blank(&text[..self.length_of(&record)], Some(dialect)) {
@@ -260,7 +259,8 @@ impl<'a> Walk<'a> {
     /// Otherwise each row is malformed, and none may vanish as a repetition.
     #[cold]
     fn has_usable_header(&self, layout: &Layout) -> bool {
-        Table::new(layout, self.cursor.header.as_deref(), self.format.encoding, self.cursor.units).is_ok()
+        Table::new(layout, self.cursor.header.as_deref(), self.format.encoding, self.cursor.units, Legacy::none())
+            .is_ok()
     }
 
     fn top(&self) -> Top<'a> {
@@ -280,7 +280,7 @@ impl<'a> Walk<'a> {
     #[cold]
     fn judge_inherited(&mut self, layout: &Layout) -> Option<()> {
         if let Some(header) = self.cursor.header.as_ref().filter(|header| !header.row.is_empty())
-            && !layout.continues(header, &self.top(), &mut self.passed.doubt)?
+            && !layout.continues(header, &self.top(), &mut self.passed.guess)?
         {
             self.cursor.header = None;
         }
@@ -299,7 +299,7 @@ impl<'a> Walk<'a> {
         if !found.place.is_empty() {
             self.take(layout.search());
         }
-        self.passed.doubt = found.doubt.or(self.passed.doubt.take());
+        self.passed.guess = found.guess.or(self.passed.guess.take());
         self.cursor.header = found.header.map(Arc::new);
         Some(fault.map_or(Ok(()), Err))
     }

@@ -63,11 +63,11 @@ impl Listing {
     }
 
     pub(crate) fn hide(&mut self, path: &Path) {
-        let is_doubtful = |name: &OsStr| {
+        let may_be_input = |name: &OsStr| {
             let name = name.to_string_lossy();
             name.starts_with('_') && !STAGING.contains(&name.trim_end_matches(|letter: char| letter.is_ascii_digit()))
         };
-        if self.underscored.len() < IGNORED_SHOWN && path.iter().rfind(|name| is_hidden(name)).is_some_and(is_doubtful)
+        if self.underscored.len() < IGNORED_SHOWN && path.iter().rfind(|name| is_hidden(name)).is_some_and(may_be_input)
         {
             self.underscored.insert(path.to_owned());
         }
@@ -235,13 +235,17 @@ impl Walk<'_> {
                 }
             }
             Step::Files => self.entries(directory).into_iter().try_for_each(|(path, is_directory)| {
-                let (name, is_plain) = (name_of(&path), matches!(self.files.place, Place::Directory));
+                let is_plain = matches!(self.files.place, Place::Directory) && directory.as_os_str().is_empty();
+                let name = name_of(&path);
                 let is_hidden = if is_plain { name.as_encoded_bytes().starts_with(b".") } else { is_hidden(name) };
                 match is_directory {
-                    true if self.above.is_empty() => {
+                    true if !self.above.is_empty() => {}
+                    true if self.files.has_partitions && !is_hidden && name.as_encoded_bytes().contains(&b'=') => {
+                        self.enter(&path, steps)?;
+                    }
+                    true => {
                         self.listing.ignore(&path, "it is a subdirectory: use a pattern with `**/*` to read its files");
                     }
-                    true => {}
                     false if is_hidden && self.hides_files => self.listing.hide(&path),
                     false => self.add(path)?,
                 }

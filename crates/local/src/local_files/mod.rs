@@ -53,6 +53,8 @@ pub struct LocalFiles {
     /// Nobody reads the directory before it is complete, so files are written under their own names.
     is_staging: bool,
     is_uncached: bool,
+    /// The files of a directory include those of its subdirectories named `key=value`.
+    has_partitions: bool,
 }
 
 impl fmt::Debug for LocalFiles {
@@ -88,6 +90,11 @@ impl LocalFiles {
         LocalFiles { is_uncached: true, ..self }
     }
 
+    /// Also lists the subdirectories into which Spark, Hive and pandas divide a table.
+    pub(crate) fn with_partitions(self) -> Self {
+        LocalFiles { has_partitions: true, ..self }
+    }
+
     /// Returns a new directory that is renamed when it is complete. A file in it needs no name of its own while it is
     /// written, which saves a sync.
     pub(crate) fn staging(directory: &Path) -> Self {
@@ -95,7 +102,7 @@ impl LocalFiles {
     }
 
     fn new(place: Place, root: PathBuf) -> Self {
-        LocalFiles { place, root, is_staging: false, is_uncached: false }
+        LocalFiles { place, root, is_staging: false, is_uncached: false, has_partitions: false }
     }
 }
 

@@ -196,7 +196,7 @@ impl Commits {
     }
 
     pub(crate) fn write(&mut self, batch: BatchTime, records: &Records) -> Result<()> {
-        if self.content.admit(records, self.target.files.root())? {
+        if self.content.admit(records)? {
             self.end_part()?;
             // The gap tells every owner of the task that the next part has another header.
             self.next_part += 1;

@@ -12,7 +12,7 @@ from datetime import date, datetime, time
 from decimal import Decimal
 from typing import Annotated, Any, NamedTuple
 
-from millpond import _codec, _doubts, _libraries, _loss, _millpond, _parse, _releases, _types
+from millpond import _codec, _libraries, _parse, _types
 from millpond.errors import _Malformed
 
 _KINDS: dict[Any, str] = {
@@ -42,7 +42,6 @@ class Field(NamedTuple):
     """Set if a cell may hold JSON, such as a list or the number of an enum. Raises an exception for a text that does not fit."""
     owner: int = 0
     """The same for all names of one field."""
-    is_derived: bool = False
     has_hook: bool = False
     """Whether a validator gets the cell before its type does."""
     plain_options: tuple[Any, ...] = ()
@@ -88,9 +87,7 @@ def _fields(annotation: Any) -> list[Field]:
     for owner, (name, column) in enumerate(columns_of(cls).items()):
         names = _accepted_names(cls, name) or [column]
         field = _field(column, hints.get(name, Any), name in optional or len(names) > 1)
-        fields += [
-            field._replace(name=one, owner=owner, is_derived=name in derived, has_hook=_has_hook(cls, name)) for one in names
-        ]
+        fields += [field._replace(name=one, owner=owner, has_hook=_has_hook(cls, name)) for one in names]
     return fields
 
 
@@ -110,10 +107,6 @@ def _has_hook(cls: Any, name: str) -> bool:
     marks = {type(one).__name__ for one in getattr(_codec.pydantic_fields(cls).get(name), "metadata", ())}
     is_decorated = any(one.mode != "after" and {name, "*"} & {*getattr(one, "fields", "*")} for one in hooks)
     return is_decorated or bool(marks & {"BeforeValidator", "WrapValidator", "PlainValidator"})
-
-
-def _as_json(text: str) -> str:
-    return _TRUTHS.get(text.lower(), text) if _millpond.rules_of_batch() >= _releases.THIRD else text
 
 
 class Parser(_parse.Parser):
@@ -149,6 +142,8 @@ class Parser(_parse.Parser):
         return self._of_value({name: self._cell(self._named.get(name) or self._parts[0], cell) for name, cell in value.items()})
 
     def _cell(self, field: Field, cell: Any) -> Any:
+        if type(cell) is tuple and len(cell) == 1:
+            return self._tried(field, cell[0])[0] if field.check else cell[0]
         if type(cell) is tuple:
             cell = self._reading(field, *cell)
         if type(cell) is not str or field.kind == "text":
@@ -161,7 +156,7 @@ class Parser(_parse.Parser):
 
     def _checked(self, field: Field, text: str) -> Any:
         value, made = self._tried(field, text)
-        is_judged = not field.has_hook and _millpond.rules_of_batch() >= _releases.THIRD
+        is_judged = not field.has_hook
         # pydantic converts what no other parser would: digits to a time, and `true` to a number.
         if is_judged and field.name in self._converters and made in (None, text):
             with contextlib.suppress(ValueError):
@@ -169,12 +164,8 @@ class Parser(_parse.Parser):
             value = text if type(value) is bool else value
         if isinstance(made, date | time):
             return self._strict(field, value, isinstance(made, time))
-        if is_judged and type(made) is float and text.strip().lstrip("+-").isdecimal():
-            _loss.check_integer(Decimal(text), made)
         if is_judged and "_" in text and type(made) in (int, float, Decimal) and field.kind == "other":
-            if _doubts.is_prevented("underscored_number"):
-                raise ValueError(f"column `{field.name}` has `{text:.100}`: a number has no underscores")
-            _doubts.raise_("underscored_number", f"a number in column `{field.name}` has underscores")
+            raise ValueError(f"column `{field.name}`: a number has no underscores")
         return value
 
     def _tried(self, field: Field, text: str) -> tuple[Any, Any]:
@@ -182,7 +173,7 @@ class Parser(_parse.Parser):
         value: Any = text
         if isinstance(result := _parse.attempt(field.check or str, text), Exception):
             with contextlib.suppress(ValueError):
-                result = _parse.attempt(field.check or str, value := self._loads(_as_json(text)))
+                result = _parse.attempt(field.check or str, value := self._loads(_TRUTHS.get(text.lower(), text)))
         made = None if isinstance(result, Exception) else result[0]
         # An `Enum` of numbers would take True for 1.
         return (text, None) if type(value) is bool and made is not value and text not in ("true", "false") else (value, made)
@@ -192,19 +183,21 @@ class Parser(_parse.Parser):
         for (read, error), (classes, samples) in zip(readings, _READINGS, strict=True):
             tries = samples if read is None else [] if read == text else [read]
             if any(isinstance(self._tried(field, one)[1], classes) for one in tries):
-                if read is None and self._tried(field, text)[1] != text:
+                if error is not None and self._tried(field, text)[1] == text:
+                    return text
+                if read is None:
                     raise ValueError(error)
-                return text if read is None else read
+                return read
         return text
 
     def _strict(self, field: Field, text: Any, is_time: bool) -> Any:
         """`fromisoformat` takes any character for the T, and a fraction of any unit for one of seconds."""
         is_iso = type(text) is str and (_ISO_TIME if is_time else _ISO_DATE).fullmatch(text)
-        if (is_iso and (is_time or not text.isdecimal())) or field.has_hook or _millpond.rules_of_batch() < _releases.THIRD:
+        if (is_iso and (is_time or not text.isdecimal())) or field.has_hook:
             return text
         if is_iso:
             return f"{text[:4]}-{text[4:6]}-{text[6:]}"
         if self._is_pydantic and not is_time and _EPOCH.fullmatch(str(text)):
             return text
         advice = "Read it as str" if is_time else "Set `date_format`"
-        raise ValueError(f"column `{field.name}` has `{text!s:.100}`: it is no date or time of a known form. {advice}")
+        raise ValueError(f"column `{field.name}`: it is no date or time of a known form. {advice}")

@@ -2,11 +2,10 @@
 
 from __future__ import annotations
 
-import functools
 import os
 import re
 from collections.abc import Callable, Mapping, Sequence
-from typing import TYPE_CHECKING, Any, Literal, TypedDict, TypeVar, cast
+from typing import TYPE_CHECKING, Any, Literal, TypedDict
 
 from millpond._types import Duration, milliseconds
 
@@ -18,7 +17,6 @@ if TYPE_CHECKING:
 Path = str | os.PathLike[str]
 Settings = Mapping[str, str | int | float | bool]
 Format = Literal["text", "json"]
-_Init = TypeVar("_Init", bound=Callable[..., None])
 
 
 class Source:
@@ -47,33 +45,20 @@ def checked_format(format: Format) -> Format:
     return format
 
 
-def _unset_unless_given(*names: str) -> Callable[[_Init], _Init]:
-    """Tells the engine that the program has not chosen these options, because the edition or the directory may have other defaults."""
-
-    def decorate(init: _Init) -> _Init:
-        @functools.wraps(init)
-        def initialize(self: Source, *arguments: Any, **options: Any) -> None:
-            init(self, *arguments, **options)
-            self._arguments |= {name: None for name in names if name not in options}
-
-        return cast(_Init, initialize)
-
-    return decorate
-
-
 class FileSource(Source):
     """The lines, JSON values or CSV rows of the files that appear or grow in a directory. They may be compressed with gzip or zstd.
 
     `path` is a directory, a pattern with `*`, `?` or `[a-z]`, or a URL such as `s3://bucket/prefix`, `gs://...` or `az://...`. An object
-    store takes its credentials from the environment, or from `settings`. With `existing_files`, the first start also reads the files
-    that are there. Edition 2 does so unless you pass `False`.
+    store takes its credentials from the environment, or from `settings`. Subdirectories named `key=value` are read too. With
+    `existing_files=False`, the first start skips the files that are there.
 
     With `future_files`, a file whose modification time is ahead does not wait. `filter` gets the path of each file, and
     returns whether to read it. A last line without a line end is read once its file has not changed for `quiet_time`, by default 10
     seconds. With `on_lost_file="skip"`, a file that is gone when a batch needs it again is reported instead of stopping the application.
 
-    `encoding` is that of files without a byte order mark. With `skip_malformed`, lines that are no text or no JSON, and rows that do
-    not fit their type, are counted and dropped; otherwise they are errors. With `fixed_length`, a record is that many bytes.
+    `encoding` is that of files without a byte order mark, by default UTF-8. With `skip_malformed`, lines that are no text or no JSON,
+    and rows that do not fit their type, are counted and dropped; otherwise they are errors.
+    With `fixed_length`, a record is that many bytes.
 
     With `format="csv"`, columns fill the fields of their names, in any order and case. The `separator` and the `header_line` are
     recognized unless you set them. `columns` names the columns of files without a header. `decimal_mark` and `date_order` say how to
@@ -82,15 +67,14 @@ class FileSource(Source):
     quote. `python -m millpond peek FILE` prints the settings for a file. The book's page of settings explains the limits.
     """
 
-    @_unset_unless_given("existing_files", "encoding")
     def __init__(
         self,
         path: Path,
         *,
-        existing_files: bool = False,
+        existing_files: bool = True,
         skip_malformed: bool = False,
         settings: Settings | None = None,
-        encoding: str = "utf-8",
+        encoding: str | None = None,
         format: Literal["csv"] | None = None,
         separator: str | None = None,
         header_line: int | None = None,
@@ -257,8 +241,8 @@ class FileSink(Sink):
     about `part_limit_bytes`, and an object at about `object_limit_bytes`. With `roll_interval` or `roll_limit_bytes`, a local
     directory collects batches until it has that age or size, or until the application stops.
 
-    With `own_json`, classes of pydantic and msgspec write their own JSON. With `escape`, the format `text` writes line breaks, tabs and
-    backslashes as a Python literal does. Edition 2 escapes separators in any case, unless you allow the doubt `unescaped_text`.
+    With `own_json`, classes of pydantic and msgspec write their own JSON. The format `text` writes line breaks, and the tabs in a
+    pair, as a Python literal does. With `escape`, it does so for all tabs and backslashes too, and with `exact` for nothing.
 
     The format `csv` has a header, and a column for each field, key of a dict or part of a tuple. `columns` sets the header. A text that
     a spreadsheet would run as a formula gets an apostrophe in front, unless you pass `exact`.
@@ -283,8 +267,10 @@ class FileSink(Sink):
     ) -> None:
         if format not in ("text", "json", "csv"):
             raise ValueError(f"format must be 'text', 'json' or 'csv', but it is {format!r}")
-        if format != "csv" and (separator != "," or columns or exact):
-            raise ValueError("separator, columns and exact need format='csv'")
+        if format != "csv" and (separator != "," or columns):
+            raise ValueError("separator and columns need format='csv'")
+        if exact and (escape or format == "json"):
+            raise ValueError("exact goes with neither escape nor format='json'")
         if format == "csv" and (own_json or escape):
             raise ValueError("own_json and escape do not apply to format='csv'")
         if "://" in os.fspath(path) and (roll_interval, roll_limit_bytes) != (None, None):

@@ -6,8 +6,8 @@ use crate::check;
 use crate::check::{comes_back, stable, watched, within};
 use crate::fields::Fields;
 use crate::file_source::ledger::{Ledger, describe};
+use crate::file_source::legacy;
 use crate::file_source::plan::{self, Part, Piece};
-use crate::file_source::released;
 use crate::queue::plan::{self as queue_plan, Taken};
 use crate::receiver;
 use crate::receiver::decode::{DecodeBlocks, Decoder};
@@ -32,7 +32,7 @@ pub(super) fn files(input: &[u8]) {
         |bytes: &[u8]| -> Result<_> { Ok(Ledger::decode(&positions(bytes)?, root)?.positions(usize::MAX, usize::MAX)) };
     match which % 4 {
         0 => {
-            let _ = watched(bytes, |bytes| released::plan::decode(bytes, root));
+            let _ = watched(bytes, |bytes| legacy::plan::decode(bytes, root));
             stable(bytes, plan::decode, |parts| plan::encode(parts));
         }
         1 => {

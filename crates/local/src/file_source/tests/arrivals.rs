@@ -58,7 +58,7 @@ fn an_old_file_that_is_copied_in_while_the_service_is_down_is_read() {
     let folder = Folder::new();
     let before = folder.put("before", "before\n", 100_000);
     fs::metadata(before).unwrap().created().expect("set TMPDIR to a file system that records creation times");
-    let mut source = started(FileSource::directory(folder.path()), None);
+    let mut source = started(FileSource::directory(folder.path()).existing_files(false), None);
     let last = plan(&mut source, 500_000);
     assert_eq!(last.records, 0, "older than the window at the first start");
     drop(source);
@@ -87,7 +87,7 @@ fn k11_a_file_is_taken_iff_its_mtime_is_after_the_start_and_not_after_the_batch(
     }
     let mut positions = None;
     for (time_ms, names) in [(101_000, &["after", "at-batch"][..]), (102_000, &["future"]), (103_000, &[])] {
-        let mut source = started_with(FileSource::directory(folder.path()), positions, |start| {
+        let mut source = started_with(FileSource::directory(folder.path()).existing_files(false), positions, |start| {
             (start.clock, start.first_start) = (manual_clock(), BatchTime::from_ms(100_000));
         });
         assert_eq!(batch(&mut source, time_ms), names);

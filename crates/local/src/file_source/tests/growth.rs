@@ -43,7 +43,7 @@ fn half_a_binary_record_waits_too() {
 
 #[test]
 fn k11_the_first_start_holds_over_restarts() {
-    let mut site = Site::before_first_batch(|root| FileSource::directory(root));
+    let mut site = Site::before_first_batch(|root| FileSource::directory(root).existing_files(false));
     site.sh("seq 5000 > old; printf half >> old; seq 9 | gzip > older.gz");
     assert_eq!(site.tick(), "");
     site.sh("touch *; mv older.gz oldest.gz");

@@ -1,9 +1,7 @@
-//! A source goes on reading files as the release did that has written its position.
+//! A source keeps the habits that its position has.
 
 use super::site::Site;
 use super::*;
-use millpond_connector::cluster::Task;
-use millpond_connector::doubt::{Doubt, Doubts, Edition};
 
 /// The position `.` of a source without files: its first bytes, and then zeros.
 fn head(first: &[u8], zeros: usize) -> Option<Vec<PartitionPosition>> {
@@ -14,13 +12,13 @@ fn head(first: &[u8], zeros: usize) -> Option<Vec<PartitionPosition>> {
 fn each_version_of_the_position_keeps_its_lines_and_names_over_restarts() {
     for (positions, has_bytes, stored, records) in [
         (head(&[2], 36), false, &[4, 1][..], "c \u{feff}a\rb"),
-        (head(&[3], 33), false, &[3], "a b"),
-        (head(&[3], 33), true, &[3], "a b"),
+        (head(&[3], 33), false, &[4, 0], "a b"),
+        (head(&[3], 33), true, &[4, 0], "a b"),
         (head(&[4, 1], 33), false, &[4, 1], "c \u{feff}a\rb"),
         (head(&[4, 2], 33), true, &[4, 2], "\u{feff}a\rb"),
         (head(&[4, 3], 33), false, &[4, 3], "a\rb"),
-        (None, false, &[3], "a b"),
-        (None, true, &[4, 2], "\u{feff}a\rb"),
+        (None, false, &[5], "a\rb"),
+        (None, true, &[5], "\u{feff}a\rb"),
     ] {
         let mut site = Site::before_first_batch(move |root| {
             let source = FileSource::glob(format!("{}/*.txt", root.display()));
@@ -38,14 +36,19 @@ fn each_version_of_the_position_keeps_its_lines_and_names_over_restarts() {
 }
 
 #[test]
-fn doubt_files_by_name() {
-    for (number, is_allowed) in [(1, false), (2, false), (2, true)] {
-        let allowed = Vec::from_iter(is_allowed.then(|| (Doubt::FILES_BY_NAME, "in".into())));
-        let (doubts, place) = (Doubts::new(Edition { number, allowed }), TempDir::new().unwrap());
-        let mut source = FileSource::directory(place.path());
-        source.divide(&Task { application: "app".into(), number: 0, count: 2 }).unwrap();
-        doubts.at("in").run(|| Ok(started(source, head(&[2], 36)))).unwrap();
-        let raised = doubts.raised().remove(0);
-        assert_eq!((raised.doubt, raised.is_allowed), (Doubt::FILES_BY_NAME, is_allowed));
+fn only_a_source_with_habits_guesses_encodings_and_skips_partitions() {
+    for (positions, records) in [(head(&[4, 3], 33), "thé ab"), (None, "thÃ© day")] {
+        let mut site = Site::before_first_batch(|root| {
+            FileSource::directory(root).encoding(Encoding::WINDOWS_1252).skip_malformed()
+        });
+        site.positions = positions;
+        site.restart();
+        site.append("a", "thé\n");
+        site.append("b", b"a\0b\0\n\0");
+        site.sh("mkdir day=1; echo day > day=1/a");
+        assert_eq!(site.tick(), records);
+        site.restart();
+        assert_eq!(read(&mut site.source, &site.newest).records.join(" "), records);
+        assert_eq!(site.settle(), "");
     }
 }

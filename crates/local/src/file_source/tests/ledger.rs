@@ -1,7 +1,8 @@
 //! What is stored about files: its size, its bytes, and the positions of earlier releases.
 
-use super::super::baseline::{Age, Baseline};
+use super::super::baseline::Baseline;
 use super::super::ledger::Ledger;
+use super::super::legacy::Window;
 use super::site::Site;
 use super::*;
 use millpond_connector::bytes::Writer;
@@ -42,7 +43,7 @@ fn the_bytes_are_those_of_the_page() {
     assert_eq!(planned.read, [part, cursor(0, 0, 0), piece].concat());
     assert!((0..planned.read.len()).all(|len| plan::decode(&planned.read[..len]).is_err()));
 
-    let head = written(&[(3, 1), (1, 8), (0, 8), (0, 8), (1, 1), (1, 4), (3000, 8), (0, 4)]);
+    let head = written(&[(5, 1), (1, 8), (0, 8), (0, 8), (1, 1), (1, 4), (3000, 8), (0, 4)]);
     let file = written(&[(3, 1), (2, 8), (mtime_ns, 8), (2, 8), (mtime_ns, 8), (mtime_ns, 8), (1, 4), (mtime_ns, 8)]);
     let mark = written(&[(sum, 4), (sum, 4), (2, 4), (sum, 4), (0, 4), (1, 1), (0, 4)]);
     let positions: Vec<_> = planned.positions.into_iter().map(|one| (one.partition, one.position)).collect();
@@ -89,19 +90,20 @@ fn the_files_of_an_earlier_release_are_judged_once_by_its_rule_and_then_followed
 #[test]
 fn the_rule_of_earlier_releases_takes_or_names_a_file_that_came_between_two_processes() {
     let moment = |seconds: u64| (seconds * 1_000_000_000, PathBuf::new());
-    let baseline = Baseline { low: moment(440), newest: moment(499), left: Some(moment(490)), was_read: true };
-    for (mtime, created, arrived, clock, age) in [
-        (100, 100, 100, 502, Age::Old),
-        (450, 450, 450, 502, Age::New),
-        (100, 501, 501, 502, Age::New),
-        (100, 100, 495, 502, Age::New),
-        (100, 100, 501, 502, Age::Unknown),
-        (101, 101, 101, 102, Age::Unknown),
+    let baseline = Baseline { low: moment(440), newest: moment(499) };
+    let window = Window { left: Some(moment(490)) };
+    for (mtime, created, arrived, clock, was_read) in [
+        (100, 100, 100, 502, Some(true)),
+        (450, 450, 450, 502, Some(false)),
+        (100, 501, 501, 502, Some(false)),
+        (100, 100, 495, 502, Some(false)),
+        (100, 100, 501, 502, None),
+        (101, 101, 101, 102, None),
     ] {
         let [mtime_ns, created_ns, arrived_ns] = [mtime, created, arrived].map(|seconds| moment(seconds).0);
         let file = StoredFile { path: "a".into(), size: 1, mtime_ns, arrived_ns, created_ns: Some(created_ns), id: 1 };
         let clock = BatchTime::from_ms(clock * 1000);
-        assert_eq!(baseline.judge(&file, clock, clock - Duration::from_secs(60)), age, "{file:?}");
+        assert_eq!(window.was_read(&baseline, &file, clock, clock - Duration::from_secs(60)), was_read, "{file:?}");
     }
 }
 
@@ -115,12 +117,30 @@ fn a_raised_limit_does_not_turn_the_beginning_of_a_long_line_into_a_record() {
 }
 
 #[test]
-fn a_data_set_that_an_earlier_release_read_otherwise_may_change_its_batches() {
-    use millpond_connector::{batch::BatchSource, rules::Rules};
+fn a_first_plan_that_skips_files_is_not_made_again() {
     let folder = Folder::new();
-    for (text, differs) in [("\u{feff}a\n", true), ("a\rb\r", true), ("a\r\nb\n", false)] {
-        let input = TextFiles::new(folder.put("a", text, 500)).open().unwrap();
-        let (read, change) = Rules::First.apply(|| Collected::of(&*input.partitions[0]).unwrap());
-        assert_eq!((&*read.records[0], change.is_some()), ("a", differs));
+    folder.put("a", "a\n", 0);
+    for reads_existing in [false, true] {
+        let first = plan(&mut started(FileSource::directory(folder.path()).existing_files(reads_existing), None), 1000);
+        assert_eq!(FileSource::directory(folder.path()).can_plan_again(&first, true), reads_existing);
     }
+}
+
+#[test]
+fn a_plan_of_version_2_is_read_as_plain_lines_if_its_file_is_the_same() {
+    let folder = Folder::new();
+    folder.put("a", "0\n\u{feff}1\r2\r\n\n4\n", 500);
+    let mut bytes = Writer::new();
+    bytes.fixed(&[2, 1, 0, 0, 0, 1, 0, 0, 0]);
+    bytes.bytes(b"a");
+    [13, 500_000_000, 2, 11, 2].into_iter().for_each(|value| bytes.u64(value));
+    bytes.u32(0);
+    let planned = Plan { read: bytes.into_bytes(), records: 2, ..Plan::default() };
+    let source = || FileSource::directory(folder.path());
+    assert_eq!(read(&mut started(source(), None), &planned).records, ["\u{feff}1\r2", ""]);
+    folder.put("a", "0\n\u{feff}3\r2\r\n\n4\n", 600);
+    let error = collect(&mut started(source(), None), &planned).unwrap_err();
+    assert!(error.to_string().contains("a has changed"), "{error}");
+    let mut accepting = started(source().on_lost_file(DataLoss::Skip), None);
+    assert_eq!((collect(&mut accepting, &planned).unwrap().records, accepting.status().lost_records), (Vec::new(), 2));
 }

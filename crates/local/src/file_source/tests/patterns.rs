@@ -24,9 +24,27 @@ fn a_store_skips_hidden_and_staging_names_too() {
     for (second, path) in (1..).zip(PATHS.iter().chain(&["day/b._COPYING_"])) {
         store.put(*path, *path, second);
     }
-    let mut site = Site::before_first_batch(move |_| FileSource::store(store.clone()).existing_files(true));
+    let mut site = Site::before_first_batch(move |_| FileSource::store(store.clone()));
     assert_eq!(site.tick(), "_day=1/a day/a");
     site.assert_shows(".new/a", "hidden");
+}
+
+#[test]
+fn a_name_that_an_underscore_hides_is_counted_unless_a_writer_of_tables_has_made_it() {
+    let mut site = Site::glob("*");
+    site.sh("for name in _1.txt _SUCCESS _committed_71 _metadata .upload; do echo a > $name; done");
+    assert_eq!((site.settle(), site.source.passed_over().count), (String::new(), 1));
+    site.assert_shows("_1.txt", "begins with `_`");
+    site.assert_never_warned();
+}
+
+#[test]
+fn subdirectories_are_read_if_they_are_named_like_partitions() {
+    let paths = "a day=1/a day=1/hour=2/a day=1/_committed_1 day=1/done/a done/day=1/a .day=1/a";
+    for mut site in [Site::directory(), Site::glob("day*")] {
+        site.sh(&format!("for path in {paths}; do mkdir -p $(dirname $path); echo $path > $path; done"));
+        assert_eq!(site.tick().trim_start_matches("a "), "day=1/a day=1/hour=2/a");
+    }
 }
 
 #[test]

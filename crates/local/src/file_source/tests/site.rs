@@ -104,6 +104,11 @@ impl Site {
     }
 
     #[track_caller]
+    pub(super) fn assert_never_warned(&self) {
+        assert_eq!(*self.said.lock().unwrap(), "");
+    }
+
+    #[track_caller]
     pub(super) fn assert_shows(&self, name: &str, words: &str) {
         let shown = self.source.passed_over().examples;
         assert!(shown.iter().any(|(path, why)| Path::new(path).ends_with(name) && why.contains(words)), "{shown:?}");

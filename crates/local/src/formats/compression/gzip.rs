@@ -1,4 +1,4 @@
-//! Reads all members of a gzip file. Like `gzip -d`, it accepts padding with zeros.
+//! Reads all members of a gzip file. Like `gzip -d`, it accepts padding with zeros, which `MultiGzDecoder` refuses.
 
 use std::io::{self, BufRead, BufReader, Read};
 

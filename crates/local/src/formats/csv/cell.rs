@@ -3,8 +3,7 @@
 use std::borrow::Cow;
 use std::fmt::Display;
 
-use millpond_connector::doubt::{Doubt, Doubts};
-use millpond_connector::rules::Rules;
+use millpond_connector::Legacy;
 
 use super::settings::{Csv, DecimalMark};
 use super::table::Column;
@@ -16,6 +15,7 @@ const SET_MARK: &str = "its mark may precede a fraction or separate thousands. S
 pub(super) struct Notation<'a> {
     pub(super) csv: &'a Csv,
     pub(super) separator: u8,
+    pub(super) legacy: &'a Legacy,
 }
 
 /// What a field that parses text expects.
@@ -70,24 +70,22 @@ impl<'a> Cell<'a> {
         self.notation.csv.date_order.is_some() || !self.notation.csv.date_formats.is_empty()
     }
 
-    /// Returns the reason why the row is malformed.
+    /// Returns the reason why the row is malformed. It does not quote the cell.
     #[doc(hidden)]
     #[cold]
     pub fn refuse(self, why: impl Display) -> String {
-        match self.is_blank() {
-            true => format!("column `{}` is empty. Make its field optional", self.column.name),
-            false if ["NA", "N/A", "#N/A", "NULL", "null", r"\N"].contains(&self.text) => format!(
-                "column `{}` has `{}`: {why}. If that stands for no value, list it in `missing_values`",
-                self.column.name, self.text
-            ),
-            false => format!("column `{}` has `{:.100}`: {why}", self.column.name, self.text),
+        let name = &self.column.name;
+        if self.is_blank() {
+            return format!("column `{name}` is empty. Make its field optional");
         }
+        let is_marker = ["NA", "N/A", "#N/A", "NULL", "null", r"\N"].contains(&self.text);
+        let advice = if is_marker { ". If its text stands for no value, list it in `missing_values`" } else { "" };
+        format!("column `{name}`: {why}{advice}")
     }
 
     #[doc(hidden)]
     pub fn boolean(self) -> Result<bool, &'static str> {
-        let known = if Rules::of_batch() < Rules::Third { 3 } else { 5 };
-        let is_any = |words: [&str; 5]| words[..known].iter().any(|word| self.text.trim().eq_ignore_ascii_case(word));
+        let is_any = |words: [&str; 5]| words.iter().any(|word| self.text.trim().eq_ignore_ascii_case(word));
         let is_true = is_any(["true", "yes", "1", "t", "y"]);
         (is_true || is_any(["false", "no", "0", "f", "n"])).then_some(is_true).ok_or("it is neither true nor false")
     }
@@ -96,18 +94,16 @@ impl<'a> Cell<'a> {
     #[doc(hidden)]
     #[inline]
     pub fn number(self) -> Result<Cow<'a, str>, &'static str> {
-        let (mark, separator) = (self.notation.csv.decimal_mark, self.notation.separator);
-        let has_point = match (mark, separator) {
-            (Some(mark), _) => mark == DecimalMark::Point,
-            (None, b',') => true,
-            (None, b';') => false,
-            (None, _) => {
-                if matches!(self.text.trim().as_bytes(), [.., b'.', _, _, _]) {
-                    self.doubt_point();
-                }
-                true
-            }
-        };
+        self.number_or_text().or_else(|why| self.with_comma().ok_or(why))
+    }
+
+    /// Like [`number`](Self::number), for a field that may also take `1,5` as a text. A decimal comma then needs its setting.
+    #[doc(hidden)]
+    #[inline]
+    pub fn number_or_text(self) -> Result<Cow<'a, str>, &'static str> {
+        // Spreadsheets write semicolons where the comma is the decimal mark, so `1.250` may be in the thousands there.
+        let has_point =
+            self.notation.csv.decimal_mark.map_or(self.notation.separator != b';', |mark| mark == DecimalMark::Point);
         if self.text.bytes().all(|byte| byte.is_ascii_digit() || byte == b'-' || (has_point && byte == b'.')) {
             return Ok(Cow::Borrowed(self.text));
         }
@@ -117,23 +113,19 @@ impl<'a> Cell<'a> {
     /// Like [`number`](Self::number), for the parsers of decimals, which skip underscores.
     #[doc(hidden)]
     pub fn decimal(self) -> Result<Cow<'a, str>, &'static str> {
-        if self.text.contains('_') && self.text.trim().replace('_', "").parse::<f64>().is_ok() {
-            if Doubt::UNDERSCORED_NUMBER.is_prevented() {
-                return Err("a number has no underscores");
-            }
-            let detail = format!("a number in column `{}` has underscores", self.column.name);
-            Doubts::here().note(Doubt::UNDERSCORED_NUMBER, 1, detail);
+        let has_underscores = self.text.contains('_') && self.text.trim().replace('_', "").parse::<f64>().is_ok();
+        if has_underscores && !self.notation.legacy.files.ignores_underscores {
+            return Err("a number has no underscores");
         }
         self.number()
     }
 
-    /// Programs and spreadsheets both write tabs, so `1.250` has two readings there.
-    fn doubt_point(self) {
-        if self.number_with_marks(false).is_err() && self.number_with_marks(true).is_ok() {
-            let detail =
-                format!("a point before three digits in column `{}` counts as a decimal mark", self.column.name);
-            Doubts::here().note(Doubt::GUESSED_DECIMAL_MARK, 1, detail);
-        }
+    /// Returns a number such as `19,90`, which has no reading with a decimal point, if no mark is set.
+    fn with_comma(self) -> Option<Cow<'a, str>> {
+        let (Notation { csv, legacy, .. }, text) = (self.notation, self.text.trim());
+        let needs_setting = legacy.is_committed && legacy.files.needs_decimal_mark;
+        let is_clear = csv.decimal_mark.is_none() && !needs_setting && plain(text, '.', ',').is_none();
+        plain(text, ',', '.').filter(|_| is_clear).map(Cow::Owned)
     }
 
     /// `prefers_point` decides `1.250` if no mark is set.
@@ -160,7 +152,7 @@ impl<'a> Cell<'a> {
     /// Returns the digits of a whole number, which may be written as `12.0`.
     #[doc(hidden)]
     pub fn integer(self) -> Result<String, &'static str> {
-        let number = self.number_with_marks(false)?;
+        let number = self.number_with_marks(false).or_else(|why| self.with_comma().ok_or(why))?;
         let (whole, fraction) = number.split_once('.').unwrap_or((&number, ""));
         let digits = whole.strip_prefix(['-', '+']).unwrap_or(whole);
         let is_whole = !digits.is_empty() && is_digits(digits) && fraction.bytes().all(|digit| digit == b'0');

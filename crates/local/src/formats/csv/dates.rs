@@ -4,7 +4,6 @@ use std::borrow::Cow;
 
 use chrono::Datelike;
 use chrono::format::{Parsed, StrftimeItems};
-use millpond_connector::rules::Rules;
 
 use super::cell::{Cell, is_digits};
 use super::settings::DateOrder;
@@ -27,7 +26,7 @@ impl<'a> Cell<'a> {
             text.as_bytes(),
             [_, _, _, _, b'-', _, _, b'-', _, _, b'-', _, _, b':', _, _]
                 | [_, _, _, _, b'-', _, _, b'-', _, _, b' ', b'-', _, _, b':', _, _]
-        ) && Rules::of_batch() >= Rules::Third
+        ) && !self.notation.legacy.files.checks_no_cells
         {
             return Err("its end may be a time or an offset. Set `date_format`");
         }
@@ -67,7 +66,7 @@ impl<'a> Cell<'a> {
         let is_midnight =
             |time: &str| time.starts_with("T00:00") && time[1..].bytes().all(|byte| b"0:.".contains(&byte));
         Ok(match date.split_at_checked(10) {
-            Some((day, time)) if is_midnight(time) && Rules::of_batch() >= Rules::Third => Cow::Owned(day.to_owned()),
+            Some((day, time)) if is_midnight(time) => Cow::Owned(day.to_owned()),
             _ => date,
         })
     }
@@ -108,9 +107,7 @@ fn month_of(name: &str) -> Option<u8> {
 
 /// Returns `15:05:00` for `3:05 PM` or `15:05`.
 fn time_of(text: &str) -> Option<String> {
-    if let Some(local) =
-        text.strip_suffix(" UTC").filter(|local| !local.ends_with("UTC") && Rules::of_batch() >= Rules::Third)
-    {
+    if let Some(local) = text.strip_suffix(" UTC").filter(|local| !local.ends_with("UTC")) {
         return time_of(local).map(|time| time + "+00:00");
     }
     let (clock, half) = text.split_once(' ').unwrap_or((text, ""));

@@ -2,7 +2,6 @@
 
 use std::ops::Range;
 
-use millpond_connector::rules::Rules;
 use unicode_normalization::UnicodeNormalization;
 
 use super::settings::{Csv, Quotes};
@@ -16,7 +15,8 @@ const SEARCHED_BYTES: usize = 64 << 10;
 const SEARCHED_ROWS: usize = 32;
 const NO_HEADER: &str = "no header ends within the first 64 KiB of the file and the limit of a line";
 
-const ONLY_ROW: &str = "the only row of the file is a doubtful_header, because it begins with a number or a date. Set `header_line`, or turn `header` off";
+pub(in crate::formats) const ONLY_ROW: &str =
+    "the only row begins with a number or a date, so it may be no header. Set `header_line`, or turn `header` off";
 const TWO_SEPARATORS: &str =
     "the first row has several kinds of separators, and neither a header nor fields decide. Set `separator`";
 
@@ -28,8 +28,6 @@ pub(crate) struct Layout {
     pub(super) fields: Vec<String>,
     /// The [`key`] of each field.
     pub(super) keys: Vec<String>,
-    /// The names of one field have the same number here.
-    pub(super) owners: Vec<u64>,
 }
 
 #[derive(Debug, PartialEq, Eq)]
@@ -46,7 +44,6 @@ impl Header {
         row.last() == self.row.last()
             && matches!(row.strip_suffix(&*self.row), Some([] | [0xef, 0xbb, 0xbf] | [0xff, 0xfe] | [0xfe, 0xff]))
             && self.row.contains(&self.dialect.separator)
-            && Rules::of_batch() >= Rules::Third
     }
 }
 
@@ -69,7 +66,8 @@ pub(in crate::formats) struct Found {
     pub(crate) place: Range<usize>,
     /// Set if the header may be the file's only record.
     pub(crate) fault: Option<String>,
-    pub(crate) doubt: Option<String>,
+    /// Why the header may be the wrong row.
+    pub(crate) guess: Option<String>,
 }
 
 /// A row that may be the header.
@@ -87,17 +85,17 @@ struct Candidate {
 
 /// Returns what is compared of a name, so that `Order ID` is `order_id`.
 pub(super) fn key(name: &str) -> String {
-    let name: String = if Rules::of_batch() < Rules::Third { name.into() } else { name.nfc().collect() };
-    name.chars().filter(|one| !one.is_whitespace() && !"_-".contains(*one)).flat_map(char::to_lowercase).collect()
+    name.nfc().filter(|one| !one.is_whitespace() && !"_-".contains(*one)).flat_map(char::to_lowercase).collect()
 }
 
 impl Layout {
+    /// The names of one field have the same number in `owners`.
     pub(crate) fn new(mut csv: Csv, fields: Vec<String>, owners: Vec<u64>) -> Self {
         if csv.lacks_header {
             let own_names = fields.iter().enumerate().filter(|(at, _)| !owners[..*at].contains(&owners[*at]));
             csv.columns.get_or_insert_with(|| own_names.map(|(_, name)| name.clone()).collect());
         }
-        Layout { csv, keys: fields.iter().map(|field| key(field)).collect(), fields, owners }
+        Layout { csv, keys: fields.iter().map(|field| key(field)).collect(), fields }
     }
 
     #[inline]
@@ -115,7 +113,7 @@ impl Layout {
         &self,
         header: &Header,
         top: &Top<'_>,
-        doubt: &mut Option<String>,
+        guess: &mut Option<String>,
     ) -> Option<bool> {
         let text = &top.text[..top.text.len().min(top.limit)];
         let length = self
@@ -136,7 +134,7 @@ impl Layout {
             && !cells.iter().any(is_name)
             && self.csv.header_line.is_none_or(|line| line == 1);
         let is_unclear = fits && self.fields.is_empty() && !cells.iter().any(|cell| is_amount(cell));
-        *doubt = (is_unclear && self.csv.header_line.is_none())
+        *guess = (is_unclear && self.csv.header_line.is_none())
             .then(|| "line 1 counts as the header, although it may be a row below that of the rotated file".into());
         Some(fits && !is_unclear)
     }
@@ -174,7 +172,7 @@ impl Layout {
                 _ => {
                     let row = Candidate { line: line - 1, ..self.candidate(top, place, separator) };
                     // Comments do not count towards the limit.
-                    if rows.len() > SEARCHED_ROWS / 2 && is_comment(&row) && Rules::of_batch() >= Rules::Third {
+                    if rows.len() > SEARCHED_ROWS / 2 && is_comment(&row) {
                         rows.pop_if(|above| is_comment(above));
                     }
                     rows.push(row);
@@ -185,14 +183,13 @@ impl Layout {
             }
         }
         let Some(header) = rows.get(by_shape(&rows).0) else {
-            return Some(Ok(Found { header: None, place: at..at, fault: None, doubt: None }));
+            return Some(Ok(Found { header: None, place: at..at, fault: None, guess: None }));
         };
-        let is_new = Rules::of_batch() >= Rules::Third;
         let is_alone = at == top.text.len() && rows.len() == 1;
         let fault = match header.names.first() {
             _ if !is_alone || header.matches > 0 => None,
-            _ if !self.fields.is_empty() => Some(self.no_field_in(&header.names)),
-            first => first.filter(|first| is_new && is_value(first)).map(|_| ONLY_ROW.into()),
+            _ if !self.fields.is_empty() => Some(self.names_no_field()),
+            first => first.filter(|first| is_value(first)).map(|_| ONLY_ROW.into()),
         };
         Some(Ok(Found { fault, ..self.found(top, &rows, header) }))
     }
@@ -217,12 +214,12 @@ impl Layout {
             header: Some(Header { dialect, row: top.bytes_of(&place).into() }),
             place,
             fault: None,
-            doubt: self.doubt(rows, row),
+            guess: self.guess(rows, row),
         }
     }
 
     /// Returns why a header may be the wrong row, if neither a setting nor a field has confirmed it.
-    fn doubt(&self, rows: &[Candidate], header: &Candidate) -> Option<String> {
+    fn guess(&self, rows: &[Candidate], header: &Candidate) -> Option<String> {
         let above = rows.iter().find(|row| row.line < header.line && !is_comment(row));
         let why = match above {
             _ if !self.fields.is_empty() || self.csv.header_line.is_some() || self.csv.columns.is_some() => {
@@ -238,10 +235,11 @@ impl Layout {
         Some(format!("line {} counts as the header, {why}", header.line))
     }
 
-    pub(super) fn no_field_in(&self, names: &[String]) -> String {
-        let (names, fields) = (names.join(", "), self.fields.join(", "));
+    /// The reason does not quote the header, which may be a record.
+    pub(super) fn names_no_field(&self) -> String {
+        let fields = self.fields.join(", ");
         format!(
-            "the header ({names:.300}) has none of the fields {fields}. If the file has no header, set `columns`, or turn `header` off. \
+            "the header has none of the fields {fields}. If the file has no header, set `columns`, or turn `header` off. \
              If its cells are not told apart, set `separator`"
         )
     }

@@ -15,8 +15,8 @@ mod typed;
 
 pub use cell::Cell;
 pub(crate) use header::Layout;
-pub(super) use header::{Header, Top};
+pub(super) use header::{Header, ONLY_ROW, Top};
 pub use settings::{Csv, DateOrder, DecimalMark, Quotes};
-pub(super) use table::Table;
 pub use table::{Column, DecodeRow, Row};
+pub(super) use table::{Repetition, Table};
 pub(crate) use typed::Typed;

@@ -78,7 +78,8 @@ impl Csv {
         Csv { encoding: Some(encoding), ..self }
     }
 
-    /// Sets the decimal mark. Default: a point, but a number that may have either mark is malformed.
+    /// Sets the decimal mark. Default: a point, and a comma in a number such as `19,90` that can mean nothing else. `1,250` is
+    /// then malformed, and so is `1.250` as an integer or between semicolons.
     pub fn decimal_mark(self, mark: DecimalMark) -> Self {
         Csv { decimal_mark: Some(mark), ..self }
     }

@@ -4,7 +4,7 @@ use std::cell::OnceCell;
 use std::collections::HashSet;
 use std::ops::Range;
 
-use millpond_connector::Doubt;
+use millpond_connector::Legacy;
 use millpond_connector::source::RecordRef;
 
 use super::cell::{Cell, Notation, Wanted};
@@ -23,16 +23,6 @@ pub trait DecodeRow: Send + Sync + 'static {
     /// Returns a number for each of these names, which is the same for the aliases of one field.
     fn owners(&self) -> Vec<u64> {
         (0..self.fields().len() as u64).collect()
-    }
-
-    /// Returns whether a field keeps a default if a row is decoded without its column.
-    fn may_default(&self, _field: usize) -> bool {
-        true
-    }
-
-    /// Returns whether a decoded row is a record, and not marked as malformed for a later step.
-    fn is_record(&self, _row: Row<'_>) -> bool {
-        true
     }
 
     /// Each error is the reason why the record is malformed.
@@ -94,12 +84,21 @@ impl<'a> Row<'a> {
     #[doc(hidden)]
     pub fn lacks(self, field: &str) -> String {
         let names = self.columns.iter().map(|column| &*column.name).collect::<Vec<_>>().join(", ");
-        let lack = format!("the header ({names:.300}) has no column `{field}`");
+        let lack = format!(
+            "the header ({names:.300}) has no column `{field}`. Correct the header or the field, give the field a default, or rename \
+             the columns with `columns` and `header_line`"
+        );
         if self.columns.iter().all(|column| column.name != field) {
             self.lack.get_or_init(|| lack.clone());
         }
-        format!("{lack}. Rename the field, or give it a default if the file lacks it")
+        lack
     }
+}
+
+/// How a row has the names of the header.
+pub(in crate::formats) enum Repetition {
+    SameOrder,
+    OtherOrder,
 }
 
 /// Reads the rows of one file.
@@ -122,6 +121,7 @@ impl<'l> Table<'l> {
         header: Option<&Header>,
         encoding: Encoding,
         units: Units,
+        legacy: &'l Legacy,
     ) -> Result<Self, String> {
         let Header { dialect, row } = header.ok_or("the batch was planned before the source read CSV")?;
         let read = || Ok(Splitter::new(*dialect, layout.csv.quotes).names(utf8(&encoding.convert(units, row)?)?)?);
@@ -151,67 +151,31 @@ impl<'l> Table<'l> {
             }
         }
         if used.is_empty() && !layout.csv.lacks_header {
-            return Err(layout.no_field_in(&names));
+            return Err(layout.names_no_field());
         }
         let width = columns.iter().rposition(|column| column.is_named).map_or(0, |last| last + 1);
-        let notation = Notation { csv: &layout.csv, separator: dialect.separator };
+        let notation = Notation { csv: &layout.csv, separator: dialect.separator, legacy };
         let mut splitter = Splitter::new(*dialect, layout.csv.quotes);
         splitter.min_cells = if layout.csv.has_short_rows { width } else { 0 };
         let header = encoding.convert(units, row).unwrap_or_default().into_owned();
         Ok(Table { layout, header, columns, width, splitter, notation, lack: OnceCell::new() })
     }
 
-    /// Returns each field that has no column, with a description, if a column has no field.
-    pub(crate) fn unfilled(&self, may_default: impl Fn(usize) -> bool) -> Vec<(&'l str, String)> {
-        let Layout { fields, owners, csv, .. } = self.layout;
-        let unused =
-            self.columns.iter().filter(|column| column.is_named && column.field.is_none() && csv.columns.is_none());
-        let unused = Vec::from_iter(unused.map(|column| &*column.name)).join(", ");
-        let mut seen: HashSet<u64> = self.columns.iter().filter_map(|column| Some(owners[column.field?])).collect();
-        // Serde does not say which name is the field's own, so one that looks like it comes first.
-        let mut order = Vec::from_iter(0..fields.len());
-        order
-            .sort_by_key(|at| fields[*at].contains(|one: char| !one.is_lowercase() && !one.is_numeric() && one != '_'));
-        let unfilled =
-            order.into_iter().filter(|at| !unused.is_empty() && may_default(*at) && seen.insert(owners[*at]));
-        unfilled
-            .map(|at| {
-                (
-                    &*fields[at],
-                    format!("the field `{}` has no column, and these columns have no field: {unused:.300}", fields[at]),
-                )
-            })
-            .collect()
-    }
-
-    /// Returns the doubt about a row that has a second reading.
+    /// Recognizes the header of a second export that was appended, and that has other quotes or another order than the first.
     #[inline]
-    pub(crate) fn doubt(&self, row: &[u8], may_have_lines: bool) -> Option<(Doubt, &'static str)> {
+    pub(crate) fn repetition(&self, row: &[u8]) -> Option<Repetition> {
+        if self.width < 2
+            || self.header.is_empty()
+            || ![0, 2 * self.width].contains(&row.len().abs_diff(self.header.len()))
+        {
+            return None;
+        }
         let separates = |byte: &u8| *byte == self.notation.separator;
-        let is_name = |cell: &[u8]| self.header.split(separates).any(|name| unquoted(name) == unquoted(cell));
-        if [0, 2 * self.width].contains(&row.len().abs_diff(self.header.len())) && row.split(separates).all(is_name) {
-            return Some((Doubt::DOUBTFUL_HEADER, "counts as a record, although it has the names of the header"));
+        let (names, cells) = (self.header.split(separates).map(unquoted), row.split(separates).map(unquoted));
+        if names.clone().eq(cells.clone()) {
+            return Some(Repetition::SameOrder);
         }
-        let mut lines = row.split(|byte| b"\r\n".contains(byte)).filter(|line| !line.is_empty());
-        let may_be_rows =
-            may_have_lines && self.layout.csv.quotes.is_none() && self.width > 1 && lines.clone().count() > 1;
-        let are_rows = may_be_rows
-            && row.iter().filter(|byte| **byte == b'"').count() % 2 == 0
-            && lines.all(|line| line.split(separates).count() == self.width);
-        are_rows.then_some((Doubt::QUOTED_ROWS, "and the next ones are one row, because a cell begins with a quote"))
-    }
-
-    /// Returns whether a row begins as spreadsheets label their sums.
-    #[inline]
-    pub(crate) fn is_total(&self, row: &[u8]) -> bool {
-        const LABELS: [&str; 8] =
-            ["Total", "Gesamt", "Totals", "Grand Total", "Subtotal", "Sum", "Summe", "Gesamtergebnis"];
-        let ends = |byte: &u8| [b'"', self.notation.separator].contains(byte);
-        let row = &row[row.iter().take_while(|byte| ends(byte)).count()..];
-        matches!(row.first(), Some(b'T' | b'G' | b'S')) && self.width > 1 && {
-            let cell = row.split(ends).next().unwrap_or_default().trim_ascii_end();
-            LABELS.iter().any(|label| cell.strip_suffix(b":").unwrap_or(cell).eq_ignore_ascii_case(label.as_bytes()))
-        }
+        names.clone().all(|name| cells.clone().any(|cell| cell == name)).then_some(Repetition::OtherOrder)
     }
 
     pub(crate) fn row<'a>(&'a mut self, row: &'a [u8]) -> Result<Row<'a>, String> {
@@ -222,11 +186,11 @@ impl<'l> Table<'l> {
         }
         let has_more = cells.iter().skip(self.columns.len()).any(|cell| !text[cell.clone()].trim().is_empty());
         if has_more || cells.len() < self.width {
-            let (found, width, first) = (cells.len(), self.width, &self.columns[0].name);
+            let (found, width) = (cells.len(), self.width);
             let other = if has_more { "" } else { ". If rows leave out empty cells at their end, set `short_rows`" };
             return Err(format!(
-                "the row has {found} cells, but the header, which begins with `{first:.100}`, has {width}. If that is \
-                 not the header, set `header_line`{other}"
+                "the row has {found} cells, but the header has {width}. If the header is in another line, set \
+                 `header_line`{other}"
             ));
         }
         Ok(Row { columns: &self.columns, text, cells, notation: &self.notation, lack: &self.lack })

@@ -5,11 +5,10 @@ use std::hash::{BuildHasher, BuildHasherDefault, DefaultHasher};
 use std::marker::PhantomData;
 
 use millpond_connector::json::{Documents, Failure};
-use millpond_connector::rules::Rules;
 use millpond_connector::source::RecordRef;
-use millpond_connector::texts::{check_rounding, fits_fixed_point};
+use millpond_connector::texts::fits_fixed_point;
 use serde::de::value::{MapAccessDeserializer, StrDeserializer};
-use serde::de::{self, DeserializeOwned, DeserializeSeed, Deserializer, Error as _, Expected, Visitor};
+use serde::de::{self, DeserializeOwned, DeserializeSeed, Deserializer, Error as _, Expected, Unexpected, Visitor};
 use serde::forward_to_deserialize_any;
 
 use super::cell::{Cell, Wanted};
@@ -46,7 +45,7 @@ impl<T: DeserializeOwned + Send + 'static> DecodeRow for Typed<T> {
             })
         };
         match read(None) {
-            Err(_) if Rules::of_batch() >= Rules::Third && row.all_cells().any(is_json) => {
+            Err(_) if row.all_cells().any(is_json) => {
                 Documents::read(|documents| read(Some(documents)).map_err(Failure::custom))
                     .map_err(|error| error.to_string())
             }
@@ -99,6 +98,19 @@ impl de::Error for Error {
     fn missing_field(field: &'static str) -> Self {
         Error::Missing(field)
     }
+
+    // The usual forms of these three quote the cell.
+    fn invalid_type(_: Unexpected<'_>, expected: &dyn Expected) -> Self {
+        Error::Other(format!("expected {expected}"))
+    }
+
+    fn invalid_value(found: Unexpected<'_>, expected: &dyn Expected) -> Self {
+        Error::invalid_type(found, expected)
+    }
+
+    fn unknown_variant(_: &str, expected: &'static [&'static str]) -> Self {
+        Error::Other(format!("expected one of {}", expected.join(", ")))
+    }
 }
 
 /// It is set if fields with parts read JSON, as a sink writes them. Only rows that need it pay for that.
@@ -147,7 +159,14 @@ struct Cells<'a> {
 
 #[inline(always)]
 fn read<'de, S: DeserializeSeed<'de>>(seed: S, json: Json<'_>, cell: Cell<'_>) -> Result<S::Value> {
-    seed.deserialize(OfCell(cell, json)).map_err(|why| Error::Other(cell.refuse(why)))
+    seed.deserialize(OfCell(cell, json)).map_err(|why| refuse(cell, &why))
+}
+
+/// A type may quote the cell in a message of its own. A shorter text is more likely a part of a word.
+#[cold]
+fn refuse(cell: Cell<'_>, why: &Error) -> Error {
+    let (text, why) = (cell.text.trim(), why.to_string());
+    Error::Other(cell.refuse(if text.len() > 3 { why.replace(text, "…") } else { why }))
 }
 
 impl<'de> de::MapAccess<'de> for Cells<'_> {
@@ -196,8 +215,8 @@ macro_rules! with_parts {
         fn $method<V: Visitor<'de>>(self, $($name: $type,)* visitor: V) -> Result<V::Value> {
             let Some(documents) = self.1.filter(|_| is_json(self.0)) else { return self.$otherwise(visitor) };
             let mut parser = serde_json::Deserializer::from_reader(self.0.text.as_bytes());
-            let value = documents.watch(self.0.text, &mut parser).$method($($name,)* visitor).map_err(Error::custom)?;
-            parser.end().map(|()| value).map_err(Error::custom)
+            let value = documents.watch(self.0.text, &mut parser).$method($($name,)* visitor).ok();
+            value.filter(|_| parser.end().is_ok()).ok_or_else(|| Error::custom("its JSON does not fit the type"))
         }
     )*};
 }
@@ -226,14 +245,11 @@ macro_rules! integers {
 }
 
 macro_rules! floats {
-    ($($method:ident $visit:ident $type:ident)*) => {$(
+    ($($method:ident $visit:ident)*) => {$(
         #[inline]
         fn $method<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value> {
             self.check_present()?;
             let number = self.0.number().map_err(Error::custom)?;
-            if number.len() > $type::DIGITS as usize {
-                check_rounding(number.parse().ok(), $type::MANTISSA_DIGITS).map_err(Error::custom)?;
-            }
             visitor.$visit(number.parse().map_err(|_| Error::custom("it is no number"))?)
         }
     )*};
@@ -266,7 +282,7 @@ impl<'de> Deserializer<'de> for OfCell<'_> {
         deserialize_i128 visit_i128 deserialize_u128 visit_u128
     }
 
-    floats! { deserialize_f32 visit_f32 f32 deserialize_f64 visit_f64 f64 }
+    floats! { deserialize_f32 visit_f32 deserialize_f64 visit_f64 }
 
     fn deserialize_bool<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value> {
         self.check_present()?;
@@ -305,7 +321,7 @@ fn unrounded(number: &str) -> Result<&str> {
 
 /// Passes a cell as a number if that loses neither leading zeros nor digits.
 fn guess<'de, V: Visitor<'de>>(cell: Cell<'_>, visitor: V) -> Result<V::Value> {
-    let number = cell.number().unwrap_or_default();
+    let number = cell.number_or_text().unwrap_or_default();
     let shortest = if number.contains('.') { number.trim_end_matches('0').trim_end_matches('.') } else { &number };
     match (number.parse::<i64>(), number.parse::<f64>(), cell.text.parse()) {
         _ if cell.is_missing() => visitor.visit_none(),

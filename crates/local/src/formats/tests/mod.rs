@@ -69,7 +69,7 @@ fn encoded(text: &str) -> Vec<Vec<u8>> {
         let wide = |bytes: fn(u16) -> [u8; 2]| text.encode_utf16().flat_map(bytes).collect();
         [text.into(), wide(u16::to_le_bytes), wide(u16::to_be_bytes)]
     };
-    [all(text), all(&format!("\u{feff}{text}"))].concat()
+    [text.into()].into_iter().chain(all(&format!("\u{feff}{text}"))).collect()
 }
 
 /// Like `encoded`, with each line end.
@@ -83,6 +83,7 @@ fn text_has_the_same_lines_in_every_encoding_and_with_every_line_end() {
     for file in [saved("tea\n\n上不🫖\n"), saved("tea\n\n上不🫖")].concat() {
         assert_eq!(good(lines("utf-8", &file)), ["tea", "", "上不🫖"]);
     }
+    assert_eq!(good(lines("utf-8", b"a\rb\r\nc\n")), ["a\rb", "c"]);
     assert_eq!(good(lines("binary", b"a\0b\0\rc\r\nd")), ["a\0b\0\rc", "d"]);
 }
 
@@ -98,20 +99,28 @@ fn another_encoding_is_named_and_its_setting_reads_it() {
     let file = b"th\xc3\xa9\ncaf\xe9 \x80\x9f\n";
     but_one(lines("utf-8", file), "a, line 2, byte 5: not UTF-8");
     but_one(lines("utf-8", file), "set `encoding`");
-    assert_eq!(good(lines("latin-1", file)), ["thé", "café €Ÿ"]);
+    assert_eq!(good(lines("latin-1", file)), ["thÃ©", "café €Ÿ"]);
+    assert_eq!(good(lines("latin-1", "\u{feff}thé".as_bytes())), ["thé"]);
     assert_eq!(but_one(lines("utf-8", b"\xff\xfea\0\n\0b"), "line 2, byte 6: not UTF-16"), ["a"]);
-    #[cfg(feature = "encodings")]
     assert_eq!(good(lines("Shift_JIS", b"\x95\x5c\n")), ["表"]);
     assert!("ebcdic".parse::<Encoding>().unwrap_err().message().contains("`ebcdic` is not known"));
 }
 
 #[test]
-fn a_file_that_is_no_text_is_one_malformed_record() {
-    let tar = [&b"a.txt"[..], &[0; 252], b"ustar\0", &[0; 249], b"tea\njam\n"].concat();
-    for (file, words) in
-        [(&tar[..], "tar archive"), (b"\xff\xfe\0\0a\0\0\0\n\0\0\0", "UTF-32"), (b"PAR1\x15\na", "Parquet")]
-    {
-        assert!(but_one(lines("utf-8", file), words).is_empty());
+fn utf_16_without_a_mark_needs_its_setting() {
+    for (name, file) in [("utf-16le", b"a\0b\0\n\0"), ("UTF_16_BE", b"\0a\0b\0\n")] {
+        assert!(but_one(lines("utf-8", file), "Set `encoding` to utf-16le or utf-16be").is_empty());
+        assert_eq!(good(lines(name, file)), ["ab"]);
+    }
+}
+
+#[test]
+fn the_names_of_python_and_of_browsers_are_known() {
+    for name in ["cp1252", "windows_1252", "Windows1252", "latin_1", "ISO-8859-1", "iso8859_1"] {
+        assert_eq!(name.parse().ok(), Some(Encoding::WINDOWS_1252), "{name}");
+    }
+    for name in ["utf8", "UTF-8", "utf-8-sig", "ascii"] {
+        assert_eq!(name.parse().ok(), Some(Encoding::UTF_8), "{name}");
     }
 }
 

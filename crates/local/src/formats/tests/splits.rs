@@ -30,7 +30,7 @@ fn format_of(kind: usize) -> Format {
         4 => drop(format.expect_csv(Csv::new(), Typed::<Value>(PhantomData))),
         5 => drop(format.expect_csv(Csv::new().header_line(2), Typed::<Value>(PhantomData))),
         6 => drop(format.expect_csv(Csv::new().columns(["a", "b"]), Typed::<Pair>(PhantomData))),
-        11 => format.prefers_line_feeds = true,
+        11 => format.splits_at_lone_returns = true,
         _ => format.expect_json_of([JsonShape::Object, JsonShape::Scalar, JsonShape::List, JsonShape::Any][kind - 7]),
     }
     format
@@ -50,7 +50,7 @@ proptest! {
         parts in prop::collection::vec(prop::sample::select(&PARTS[..]), 0..30),
         steps in prop::collection::vec((0..9_usize, 1..4_u64), 0..30),
         kind in 0..12_usize,
-        encoding in prop::sample::select(&[0, 0, 3, 4, 5][..]),
+        encoding in prop::sample::select(&[0, 0, 1, 2, 3][..]),
         limit in prop::sample::select(&[8, 1000][..]),
     ) {
         let (file, mut format) = (&encoded(&parts.concat())[encoding], format_of(kind));

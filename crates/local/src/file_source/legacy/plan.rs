@@ -1,11 +1,12 @@
-//! Plans of versions 1 and 2 (docs/formats.md, "Files").
+//! Plans of versions 1 and 2, of 581ced1 and fdf0251 (docs/formats.md, "Files").
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use super::super::plan::read_path;
 use millpond_connector::bytes::Reader;
 use millpond_connector::error::Result;
+
+use crate::file_source::plan::read_path;
 
 /// Consecutive whole records of one file, and the file's size and mtime when it was planned.
 #[derive(Clone, Debug, PartialEq, Eq)]
