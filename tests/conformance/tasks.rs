@@ -334,7 +334,8 @@ fn a_shuffle_that_would_change_results_is_refused_with_the_line_to_add() {
     ] {
         assert!(error.contains(words) && error.contains(".per_task()"), "{error}");
     }
-    opened(|lines| everywhere(lines).per_task().shuffle("s").print()).unwrap();
+    let opened = opened(|lines| everywhere(lines).per_task().shuffle("s").print());
+    assert!(opened.is_ok(), "{opened:?}");
 }
 
 #[test]
