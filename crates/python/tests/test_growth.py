@@ -1,6 +1,7 @@
 """Applications grow with their state: from a directory to a store, to a cluster, and to more or fewer tasks."""
 
 import time
+from decimal import Decimal
 from typing import NamedTuple
 
 import millpond as mp
@@ -306,3 +307,12 @@ def test_events_may_be_filtered_and_changed_between_their_shuffle_and_their_stat
         with app.start() as running:
             expected = [[key, count + 1] for key in KEYS for count in range(stage)]
             assert sorted(site.results(running, len(expected))) == expected
+
+
+def test_a_key_keeps_its_spelling_when_a_shuffle_begins_to_move_it(site):
+    for stage, (_, app) in enumerate(site.growing(1, 2), 1):
+        produce(site.brokers, site.input, ["1.50", "2.500"])
+        prices = app.source("in", site.source()).map(lambda price: (Decimal(price), 1)).shuffle("by-price")
+        site.write(prices.map(lambda pair: str(pair[0])))
+        with app.start() as running:
+            assert sorted(site.results(running, 2 * stage)) == sorted(["1.50", "2.500"] * stage)
