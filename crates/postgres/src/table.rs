@@ -2,7 +2,6 @@
 
 use std::mem::take;
 
-use millpond_connector::remedy::Term;
 use millpond_connector::sink::Records;
 use millpond_connector::{Error, ErrorKind, Result};
 use postgres_protocol::escape::escape_literal;
@@ -274,10 +273,9 @@ impl Table {
             *self = Table { waiting: take(&mut self.waiting), used: take(&mut self.used), ..now };
         }
         if let Some(column) = self.places.shifted(&self.used, unnamed_values) {
-            let accept = Term("call accept_changed_program()", "set accept_changed_program=True");
             return Err(self.refuse(format!(
                 "{what}: it was altered, so column `{column}` would get the values of another. Name the columns of a tuple with \
-                 `columns`, and the key of a mirror with `upsert`. If the new columns are right, {accept} for one start"
+                 `columns`, and the key of a mirror with `upsert`. If the new columns are right, call accept_changed_program() for one start"
             )));
         }
         self.is_locked = true;

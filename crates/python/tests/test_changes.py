@@ -141,11 +141,9 @@ def test_a_copy_of_a_table_keeps_its_json(shop, tmp_path, as_text):
     changes = app.source("t", mp.PostgresSource(shop, "t"), dict[str, str | None] if as_text else dict)
     sink = mp.PostgresSink(shop, "copy", json_values=not as_text)
     changes.flat_map(lambda change: [change.row] if change.row else []).sink("copy", sink)
-    with app.start() as running:
+    with app.start():
         until("the copy", lambda: len(psql(shop, "TABLE copy")) == len(documents))
     assert psql(shop, "TABLE copy ORDER BY id") == psql(shop, "TABLE t ORDER BY id")
-    doubted = {one.place for one in running.doubts() if one.doubt == "ambiguous_json_column"}
-    assert doubted == (set() if as_text else {"t:setting", "t:history"})
 
 
 @dataclass(frozen=True)

@@ -52,7 +52,7 @@ def test_postgres_gets_deletions_new_keys_unique_values_that_change_hands_and_a_
         "TRUNCATE users; INSERT INTO users VALUES (5, 'user 6')",
     ]:
         psql(shop, change)
-        app, users = context(tmp_path, edition=2), mp.PostgresSource(shop, "users")
+        app, users = context(tmp_path), mp.PostgresSource(shop, "users")
         if way == "mirror":
             app.table("users", users, dict).mirror("out", mp.PostgresSink(shop, "copy"))
         else:
@@ -76,7 +76,7 @@ def test_a_swap_deletes_no_row_that_others_refer_to(shop, tmp_path):
 
 def test_an_upsert_that_deletes_keeps_the_order_of_a_key(shop, tmp_path):
     psql(shop, "CREATE TABLE stock (shop text, item int, count int NOT NULL, PRIMARY KEY (shop, item))")
-    app, batches = context(tmp_path, edition=2), mp.Channel()
+    app, batches = context(tmp_path), mp.Channel()
     app.source("in", batches).flat_map(iter).sink("out", mp.PostgresSink(shop, "stock", upsert=["item", "shop"], deletes=True))
     with app.start():
         batches.push_blocking([(("a", 1), 1), (("a", 2), 2), (("a", 1), None), (("a", 2), None), (("a", 2), 3)])
@@ -111,7 +111,7 @@ def test_delta_has_the_current_sums(tmp_path):
         ([(1, ("north", 1)), (2, ("south", 2)), (3, ("west", 3))], {"north": 1, "south": 2, "west": 3}),
         ([(2, ("north", Decimal("0.5")))], {"north": Decimal("1.5"), "west": 3}),
     ]:
-        app, orders = context(tmp_path, edition=2), mp.Channel()
+        app, orders = context(tmp_path), mp.Channel()
         sums = app.table("orders", orders, tuple).group_by(lambda _, row: row).sum("sums")
         sums.mirror("out", mp.DeltaSink(tmp_path / "sums", {"shop": str, "total": Decimal}, upsert="shop"))
         with app.start():
@@ -220,20 +220,20 @@ def test_a_cluster_joins_by_time_and_aggregates_through_a_rescale_and_fills_a_ne
         reader.consumer.close()
 
 
-def test_contested_key(brokers, tmp_path):
+def test_a_key_that_two_rows_claim_is_counted_and_keeps_its_first_owner(brokers, tmp_path):
     create(brokers, "desks-in", "desks-out")
     cluster, reader = (
         mp.Cluster(brokers, checkpoints=str(tmp_path / "store"), tasks=2, only=range(2)),
         Reader(brokers, "desks-out"),
     )
-    app = context(tmp_path, "desks", cluster=cluster, edition=2, partitions=1)
+    app = context(tmp_path, "desks", cluster=cluster, partitions=1)
     users = app.table("users", mp.KafkaSource(brokers, "desks-in"), str)
     users.key_by("desks", lambda *_: 7).mirror("out", mp.KafkaSink(brokers, "desks-out", format="json"))
     with app.start() as running:
         send(brokers, "desks-in", [(0, "a", "Ada")])
         wait(running, "the first owner", lambda: reader.read())
         send(brokers, "desks-in", [(0, "b", "Brook")])
-        assert [one.doubt for one in wait(running, "the doubt", running.doubts)] == ["contested_key"]
+        assert [one.doubt for one in wait(running, "the incident", running.doubts)] == ["contested_key"]
         send(brokers, "desks-in", [(0, "a", None)])
         wait(running, "the second owner", lambda: len(reader.read()) == 2)
     assert [b"Ada" in row for _, row in reader.read()] == [True, False]

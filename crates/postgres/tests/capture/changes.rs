@@ -100,7 +100,7 @@ fn a_row_that_is_too_large_stops_the_pipeline_until_its_column_is_skipped() {
         Shop::with("ALTER TABLE orders ADD scan text; INSERT INTO orders VALUES (1, 0, 'a', repeat('x', 8000000))");
     assert_says(&shop.refusal(shop.source()), "Leave its large columns out with skip_columns()");
     assert_says(&shop.refusal(shop.source().skip_columns(["scam"])), "has no column scam");
-    let running = shop.copied(shop.source().skip_columns(["scan"]));
+    let running = shop.copied(shop.skipping().skip_columns(["scan"]));
     shop.sql("UPDATE orders SET scan = scan || 'y', version = 1");
     shop.await_change(&running, "update 1");
 }
@@ -119,5 +119,5 @@ fn a_column_that_is_no_longer_skipped_is_copied() {
     let running = shop.start(shop.source().skip_columns(["note"]));
     until("a row without its note", || shop.folded().get(&1).is_some_and(|row| row.note.is_none()));
     shop.stop(running);
-    shop.copied(shop.source());
+    shop.copied(shop.skipping());
 }

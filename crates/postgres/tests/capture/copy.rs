@@ -36,7 +36,7 @@ fn a_range_is_read_again_after_a_truncate_or_a_schema_change() {
         "INSERT INTO script VALUES (3, 'TRUNCATE orders; INSERT INTO orders VALUES (20), (50)'),
          (4, 'ALTER TABLE orders ALTER version TYPE int USING id / 50; INSERT INTO orders VALUES (60)')",
     );
-    shop.copied(shop.source().copy_range_rows(3));
+    shop.copied(shop.source().follow_rewrites(false).copy_range_rows(3));
     let changes = shop.changes();
     assert_eq!(
         [&changes[4..6], &changes[7..]].concat(),

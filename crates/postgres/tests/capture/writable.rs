@@ -70,7 +70,7 @@ fn a_column_can_become_a_generated_one_while_the_pipeline_is_down() {
     shop.sql("INSERT INTO orders VALUES (3, 0, 'written')");
     shop.sql("ALTER TABLE orders DROP note, ADD note text GENERATED ALWAYS AS (NULL) STORED");
     shop.sql(WRITE);
-    let running = shop.start(shop.source());
+    let running = shop.start(shop.source().follow_rewrites(false));
     until("the delete", || shop.changes().contains(&"delete 2".to_owned()));
     shop.stop(running);
     assert_eq!(shop.folded()[&3].note.as_deref(), Some("written"));
