@@ -32,12 +32,10 @@ const NOTHING: [Value; 0] = [];
 /// Starts a service. The test kit replaces its sources and sinks.
 fn start(pipeline: fn(&Graph, &Io)) -> TestPond {
     // Later than all records, because watermarks ignore times from the future.
-    let mut pond = TestPond::starting_at(100 * DAY_MS, move |graph| {
+    TestPond::starting_at(100 * DAY_MS, move |graph| {
         pipeline(graph, &Io::Local { start_ms: 0, output: "unused".into() });
         Ok(())
-    });
-    pond.restart_with(millpond_gallery::with_edition).unwrap();
-    pond
+    })
 }
 
 /// Processes one batch and recovers twice: after a crash, then after a graceful stop.

@@ -212,3 +212,16 @@ fn state_includes_a_batch_whose_action_has_failed_unnoticed() {
     (0..2).for_each(|_| bench.tick(&running));
     assert_eq!(running.accumulators()["total"], 21);
 }
+
+#[test]
+fn an_addition_on_another_thread_stops_the_pipeline() {
+    let queue = queue_of(vec![vec![1_i64]]);
+    let mut pond = millpond_testkit::TestPond::new(move |graph| {
+        let seen = graph.accumulator("seen");
+        let add_aside = move |_: &i64| std::thread::scope(|scope| _ = scope.spawn(|| seen.add(5)));
+        graph.source("in", source(&queue)).inspect(add_aside).print();
+        Ok(())
+    });
+    let error = pond.try_tick().unwrap_err().to_string();
+    assert!(error.contains("the accumulator `seen` has got an addition that belongs to no batch"), "{error}");
+}

@@ -4,9 +4,12 @@ use std::sync::{Arc, Mutex, OnceLock, PoisonError};
 use std::time::Duration;
 
 use millpond::event::{Late, Watermarks, Window};
-use millpond::source::{Plan, PlanRequest, Queue, Replay, Source, SourceOutput, SourcePartition, SourceStart};
+use millpond::sink::FileSink;
+use millpond::source::{
+    FileSource, Plan, PlanRequest, Queue, Replay, Source, SourceOutput, SourcePartition, SourceStart,
+};
 use millpond::{BatchTime, DStream, ErrorKind, Result, StreamingContext, milliseconds, minutes, seconds};
-use millpond_testkit::{Collection, TestPond};
+use millpond_testkit::{Collection, TestPond, json};
 use tracing::field::{Field, Visit};
 use tracing::span::{Attributes, Id, Record};
 use tracing::{Event, Level, Subscriber};
@@ -306,31 +309,78 @@ fn late_records_that_the_program_reads_are_not_warned_of() {
 }
 
 #[test]
-fn et6_pacing_is_warned_of_unless_it_is_chosen() {
-    let (warnings, marks) = (Warnings::listen(), Watermarks::ascending());
-    for (name, marks, count) in [
-        ("default", marks, 1),
-        ("paced", marks.keep_pace(), 0),
-        ("still", marks.stand_still(), 0),
-        ("waits", marks.wait_for_idle(), 0),
-    ] {
-        pond(&queue_of(Vec::new()), name, marks).tick();
-        assert_eq!(warnings.of(&format!("{name}: doubt paced_watermark")).len(), count, "{name}");
+fn et6_silence_closes_a_window_only_if_the_watermark_keeps_pace() {
+    let marks = Watermarks::ascending().idle_after(seconds(1));
+    for (marks, windows) in [(marks, vec![]), (marks.stand_still(), vec![]), (marks.keep_pace(), vec![(NOON_MS, 1)])] {
+        let mut pond = pond(&queue_of(vec![vec![NOON_MS]]), "et6", marks);
+        (0..15).for_each(|_| _ = pond.tick());
+        assert_eq!(pond.output("out"), windows, "{marks:?}");
     }
 }
 
 #[test]
-fn et10_times_in_another_unit_are_warned_of_once() {
-    let warnings = Warnings::listen();
-    let units = [("et10-s", "seconds", NOON_MS / 1000, 1), ("et10-us", "microseconds", NOON_MS * 1000, 1_000_000)];
-    for (name, unit, noon, second) in units {
-        let queue = queue_of(vec![vec![noon], vec![noon + second]]);
-        let mut pond = pond(&queue, name, Watermarks::ascending());
-        pond.tick().tick();
-        let warnings = warnings.of(&format!("{name}: "));
-        let about_unit = warnings.iter().filter(|warning| warning.contains(&format!("look like {unit}")));
-        assert_eq!(about_unit.count(), 1, "{warnings:?}");
+fn et10_first_times_in_another_unit_stop_the_pipeline() {
+    let (noon, long_ago) = (NOON_MS / 1000, NOON_MS / 1000 - 15 * 365 * 86_400);
+    let cases = [
+        ([noon; 2], "seconds"),
+        ([0, noon], "seconds"),
+        ([long_ago; 2], "seconds"),
+        ([NOON_MS * 1000; 2], "microseconds"),
+    ];
+    for (times, unit) in cases {
+        let error = pond(&queue_of(vec![times.to_vec()]), "et10", Watermarks::ascending()).try_tick().unwrap_err();
+        assert_eq!(error.kind(), ErrorKind::Configuration);
+        assert!(error.to_string().contains(&format!("the first times of `et10` look like {unit}")), "{error}");
     }
+}
+
+#[test]
+fn et10_small_and_old_times_are_milliseconds_and_a_stray_unit_is_a_wrong_clock() {
+    for first in [1000, NOON_MS - 40 * 365 * 86_400_000, NOON_MS - 60_000] {
+        let queue = queue_of(vec![vec![NOON_MS * 1000, first]]);
+        let mut pond = pond(&queue, "et10", Watermarks::ascending());
+        pond.tick().stop_gracefully().unwrap();
+        // It is all that this start has seen.
+        queue.push(vec![NOON_MS * 1000]);
+        pond.tick();
+        queue.push(vec![first + 10_000]);
+        assert_eq!(pond.tick().output("out"), [(first - first % 10_000, 1)]);
+    }
+}
+
+/// Returns a pond that drops the pairs of an id and a time which repeat an id within an hour.
+fn deduplicating(splits_late: bool) -> TestPond {
+    let mut pond = TestPond::starting_at(NOON_MS, move |graph| {
+        let events = graph.source("in", FileSource::directory("in").json::<(char, u64)>());
+        let events = events.event_time("time", |(_, ago)| NOON_MS - 60_000 * ago, Watermarks::ascending());
+        let mut once = events.drop_duplicates_within("once", |(id, _)| *id, minutes(60));
+        if splits_late {
+            let late;
+            (once, late) = once.split_late::<(char, (char, u64))>();
+            late.map(|late| late.record.0).sink("late", FileSink::json("late"));
+        }
+        once.map(|(id, _)| id).sink("out", FileSink::json("out"));
+        Ok(())
+    });
+    pond.crash_after_each_batch();
+    for event in [('a', 10), ('b', 0), ('a', 10), ('c', 5), ('c', 5), ('c', 0)] {
+        pond.feed("in", [json(event)]).tick();
+    }
+    pond
+}
+
+#[test]
+fn the_id_of_a_late_record_decides_whether_it_is_a_duplicate() {
+    let mut pond = deduplicating(true);
+    assert_eq!(pond.output("out"), ['a', 'b']);
+    assert_eq!(pond.output("late"), ['c']);
+}
+
+#[test]
+fn a_late_record_that_is_dropped_is_counted_and_makes_no_other_a_duplicate() {
+    let mut pond = deduplicating(false);
+    assert_eq!(pond.output("out"), ['a', 'b', 'c']);
+    assert_eq!(pond.doubts().iter().filter(|one| one.place == "once").map(|one| one.count).sum::<u64>(), 2);
 }
 
 #[test]

@@ -1,7 +1,8 @@
 //! The conformance cases C: joins within a batch.
 
-use millpond::DStream;
-use millpond_testkit::{OutputBatches, batches};
+use millpond::event::Watermarks;
+use millpond::prelude::*;
+use millpond_testkit::{OutputBatches, TestPond, batches, json};
 use serde::Serialize;
 
 use crate::support::words;
@@ -60,4 +61,36 @@ fn full_outer_join_and_cogroup() {
         vec![("", (vec![], vec!["x"]))],
     ];
     assert_eq!(joined(|a, b| a.cogroup(b)), expected);
+}
+
+#[test]
+fn inner_joins_count_the_records_without_a_partner() {
+    let mut pond = TestPond::new(|graph| {
+        let pairs = |name| graph.source(name, FileSource::directory(name).json::<(u8, u64)>());
+        let (orders, payments) = (pairs("orders"), pairs("payments"));
+        let table = payments.clone().into_table("paid");
+        orders.clone().join(payments).sink("out", FileSink::json("out"));
+        orders.join_table(&table).sink("by-table", FileSink::json("by-table"));
+        Ok(())
+    });
+    pond.feed("orders", [(1, 10), (2, 20), (2, 21)].map(json)).feed("payments", [(1, 5), (3, 5)].map(json)).tick();
+    assert_eq!(pond.output("out"), [(1, (10, 5))]);
+    assert_eq!(pond.output("by-table"), [(1, (10, 5))]);
+    let counted = std::collections::BTreeMap::from_iter(pond.doubts().into_iter().map(|one| (one.place, one.count)));
+    assert_eq!(counted, [("orders.join(payments)".into(), 3), ("paid".into(), 2)].into());
+}
+
+#[test]
+fn latest_gives_a_record_the_newest_row_and_versioned_that_of_its_time() {
+    let mut pond = TestPond::starting_at(100_000, |graph| {
+        let pairs = |name| graph.source(name, FileSource::directory(name).json::<(u8, u64)>());
+        let prices = pairs("prices").into_table("rows").versioned(seconds(0)).valid_from(|since_ms| *since_ms);
+        let sales = pairs("sales").event_time("time", |(_, time_ms)| *time_ms, Watermarks::ascending());
+        sales.clone().join_table(&prices.latest()).sink("newest", FileSink::json("newest"));
+        sales.join_table(&prices).sink("by-time", FileSink::json("by-time"));
+        Ok(())
+    });
+    pond.feed("prices", [(1, 10), (1, 30)].map(json)).tick().feed("sales", [json((1, 20))]).tick().crash().tick();
+    assert_eq!(pond.output("newest"), [(1, (20, 30))]);
+    assert_eq!(pond.output("by-time"), [(1, (20, 10))]);
 }

@@ -45,6 +45,7 @@ mod receivers;
 mod recovery;
 mod refusals;
 mod renamed_back;
+mod replacing_results;
 mod rescale;
 mod same_results;
 mod savepoints;

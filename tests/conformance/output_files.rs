@@ -9,7 +9,6 @@ use millpond::{BatchTime, Result};
 use rust_decimal::Decimal;
 use serde::Serialize;
 
-use crate::event_hard_cases::Warnings;
 use crate::support::{Bench, queue_of, source};
 
 /// Returns the files of a batch in which each record is the output of a task.
@@ -71,8 +70,8 @@ fn text_is_escaped_only_on_request() {
 }
 
 #[test]
-fn saved_text_is_escaped_or_warned_of() {
-    let (bench, place, warnings) = (Bench::new(), tempfile::tempdir().unwrap(), Warnings::listen());
+fn saved_text_has_one_line_for_each_record() {
+    let (bench, place) = (Bench::new(), tempfile::tempdir().unwrap());
     let running = bench.start(|graph| {
         let poem = |name| graph.source(name, source(&queue_of(vec![vec!["a\tb\r\nc\\".to_owned()]])).partitions(1));
         poem("plain-poem").save_as_text_files(place.path().join("plain-poem"));
@@ -80,31 +79,8 @@ fn saved_text_is_escaped_or_warned_of() {
         Ok(())
     });
     bench.tick(&running);
-    for (name, text, count) in [("plain-poem", "a\tb\r\nc\\\n", 1), ("escaped-poem", "a\\tb\\r\\nc\\\\\n", 0)] {
+    for (name, text) in [("plain-poem", "a\tb\\r\\nc\\\n"), ("escaped-poem", "a\\tb\\r\\nc\\\\\n")] {
         assert_eq!(fs::read_to_string(place.path().join(format!("{name}-1000/part-00000"))).unwrap(), text);
-        assert_eq!(warnings.of(name).len(), count);
-    }
-}
-
-#[test]
-fn an_object_file_whose_fields_cannot_all_be_tried_is_warned_of() {
-    let (batch, place, warnings) = (millpond::BatchContext::new(), tempfile::tempdir().unwrap(), Warnings::listen());
-    for (name, fields, count) in [("few-fields", 2, 0), ("many-fields", 100, 1)] {
-        let value = serde_json::Value::from_iter((0..fields).map(|field| (field.to_string(), "x".repeat(1000))));
-        batch.parallelize([value.clone()], 1).save_as_object_file(place.path().join(name)).unwrap();
-        assert_eq!(
-            batch.object_file::<serde_json::Value>(place.path().join(name)).unwrap().collect().unwrap(),
-            [value]
-        );
-        assert_eq!(
-            warnings
-                .of(&format!(
-                    "object_file: doubt unchecked_fields at `object_file`: {}",
-                    place.path().join(name).display()
-                ))
-                .len(),
-            count
-        );
     }
 }
 

@@ -13,5 +13,5 @@ fn source<'g, T: Value>(graph: &Graph<'g>, name: &str) -> DStream<'g, T> {
 }
 
 fn small(builder: millpond::Builder) -> millpond::Builder {
-    builder.edition(2).partitions(2).state_backend(millpond::StateBackend::Memory)
+    builder.partitions(2).state_backend(millpond::StateBackend::Memory)
 }

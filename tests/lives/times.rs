@@ -1,9 +1,9 @@
 //! Downtime does not change what a record is joined with.
 
+use millpond::VersionedTable;
 use millpond::collections::Map;
 use millpond::event::{EventStream, Watermarks};
 use millpond::prelude::*;
-use millpond::{Builder, VersionedTable};
 use millpond_testkit::{TestPond, compare_schedules, json};
 
 use crate::{small, source};
@@ -73,11 +73,9 @@ fn a_source_that_is_away_from_the_start_is_not_idle_and_entries_expire_by_event_
         users.updates().map(|((key, _), users)| (key, users)).sink("users-out", FileSink::json("users"));
         Ok(())
     };
-    let settings =
-        |builder: Builder| small(builder).allow(Doubt::LATE_RECORDS, "seen").allow(Doubt::LATE_RECORDS, "users");
     let input =
         ["north", "south"].into_iter().cycle().zip([1, 2, 3, 22, 50, 50]).map(|(name, ms)| (name, json((7, (ms, ms)))));
-    let results = compare_schedules(pipeline, settings, input).unwrap();
+    let results = compare_schedules(pipeline, small, input).unwrap();
     assert_eq!(results["out"], [(1, 1), (2, 2), (3, 3), (22, 2)]);
     assert_eq!(results["users-out"], [(7, 5)]);
 }

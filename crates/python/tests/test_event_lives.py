@@ -4,7 +4,6 @@ import millpond as mp
 import pytest
 from millpond.testing import Pond
 from pipelines import collect, in_time, source
-from test_doubts import counted
 from test_table_lives import MINUTE, NOON, compared, prices, timed
 
 
@@ -33,16 +32,15 @@ BEFORE = {
 
 
 @pytest.mark.parametrize("before", BEFORE)
-def test_cancelled_lateness(before):
+def test_an_operator_takes_what_a_later_window_allows(before):
     def build(app):
         passed = in_time(BEFORE[before](app, timed(app, "sales", 5)), "late-before")
         collect(in_time(passed.tumbling(120).allowed_lateness(60).count("counts")))
 
-    for edition, doubts in (1, ["cancelled_lateness"]), (2, []):
-        with Pond(build, edition=edition) as pond:
-            for second, key in (60, "k"), (150, None), (1, "k"), (300, None), (450, None):
-                pond.feed("sales", [(NOON + second * 1000, key, second)]).tick()
-            assert (pond.output("out")[-1][1].value, [one.doubt for one in pond.doubts()]) == (edition, doubts)
+    with Pond(build) as pond:
+        for second, key in (60, "k"), (150, None), (1, "k"), (300, None), (450, None):
+            pond.feed("sales", [(NOON + second * 1000, key, second)]).tick()
+        assert (pond.output("out")[-1][1].value, pond.doubts()) == (2, [])
 
 
 def test_entries_expire_by_the_times_of_records_behind_calls():
@@ -76,8 +74,16 @@ def test_windows_with_several_results_have_all_aggregates():
     assert results == [[3], [2, 3, 1], [2, 1], [[1, 1, 3], [2]], [[3, 2]]]
 
 
-def test_distinct_none():
-    for edition, count, doubts in (1, 2, [("distinct_none", "users", 1, False)]), (2, 1, []):
-        with Pond(lambda app: collect(source(app).count_distinct_by_key("users")), edition=edition) as pond:
-            pond.feed("in", [("page", "ada"), ("page", None)]).tick().crash()
-            assert (pond.output("out"), counted(pond)) == ([("page", count)], doubts)
+def test_none_is_no_value_for_a_distinct_count():
+    with Pond(lambda app: collect(source(app).count_distinct_by_key("users"))) as pond:
+        assert pond.feed("in", [("page", "ada"), ("page", None)]).tick().crash().output("out") == [("page", 1)]
+
+
+def test_the_id_of_a_late_record_decides_whether_it_is_a_duplicate():
+    def build(app):
+        collect(in_time(timed(app, "in").drop_duplicates_within("once", lambda pair: pair[0], 3600)))
+
+    with Pond(build, start_ms=NOON) as pond:
+        for key, ago in ("a", 10), ("b", 0), ("a", 10), ("c", 5), ("c", 5), ("c", 0):
+            pond.feed("in", [(NOON - ago * MINUTE, key, 1)]).tick().crash()
+        assert (pond.output("out"), [late.record for late in pond.output("late")]) == ([("a", 1), ("b", 1)], [("c", 1)])

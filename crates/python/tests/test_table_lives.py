@@ -12,7 +12,6 @@ import millpond as mp
 import pytest
 from millpond.testing import Pond, compare_schedules
 from pipelines import collect, in_time, source
-from test_doubts import counted, doubted, refusal
 
 NOON, MINUTE = 1_780_315_200_000, 60_000
 FIRST_SEED = int(os.environ.get("MILLPOND_SEED", 0))
@@ -29,6 +28,10 @@ def compared(build, records, **options):
     return compare_schedules(build, records, batch_interval=20, **options)
 
 
+def counted(pond):
+    return [(one.doubt, one.place, one.count) for one in pond.doubts()]
+
+
 def price(key, cents, at):
     return mp.KafkaRecord(key.encode(), None if cents is None else json.dumps(cents).encode(), timestamp_ms=at)
 
@@ -38,7 +41,6 @@ def prices(app):
 
 
 def priced(app):
-    app.allow("late_records", "sales-time.prices.table")
     collect(timed(app, "sales", 10).left_join_table(prices(app).versioned(2)))
 
 
@@ -112,7 +114,7 @@ def test_a_chain_of_tables_equals_its_query_after_each_batch_even_if_it_is_added
     def table(app):
         return app.table("rows", mp.PostgresSource("host=unused", "rows"), dict)
 
-    with Pond(table, edition=2) as pond:
+    with Pond(table) as pond:
         for batch in range(10):
             if batch == added:
                 pond.stop_gracefully().build = lambda app: collect(chained(table(app), steps).updates())
@@ -164,10 +166,9 @@ def test_a_join_by_time_equals_an_asof_join_under_any_schedule(seed):
     waiting = sorted(waiting + [(sale[0] + dice.randrange(2000), "sales", sale) for sale in sales], key=lambda one: one[0])
 
     def build(app):
-        app.allow("late_records", "sales-time.prices.table")
         collect(chained(turnover(timed(app, "sales", 2), prices(app).versioned(2)), steps).updates())
 
-    with Pond(build, start_ms=NOON, edition=2) as pond:
+    with Pond(build, start_ms=NOON) as pond:
         for second in range(1, 27):
             while waiting and waiting[0][0] <= NOON + second * 1000:
                 pond.feed(waiting[0][1], [waiting.pop(0)[2]])
@@ -186,7 +187,7 @@ RISING = [
 
 
 def test_schedules_agree_on_a_versioned_table_and_show_the_difference_without_versions():
-    assert compared(priced, RISING, edition=2) == {"out": [("tea", (n, 100 + n)) for n in range(3)]}
+    assert compared(priced, RISING) == {"out": [("tea", (n, 100 + n)) for n in range(3)]}
     with pytest.raises(
         AssertionError, match=r"sink `out` has .*\(0, 100\)\) record by record, but .*\(0, 102\)\) as one backlog"
     ):
@@ -237,31 +238,23 @@ def test_versions_come_from_a_field_and_a_join_that_is_added_later_gets_the_newe
 
 
 @pytest.mark.parametrize("newest", [NOON, NOON + MINUTE])
-def test_late_version(newest):
-    def feed(pond):
+def test_a_late_version_is_counted(newest):
+    with Pond(priced) as pond:
         pond.feed("prices", [price("tea", 2, NOON - 1)]).feed("sales", [(NOON + 5, "tea", 1), (newest, None, 0)]).tick()
-        return pond.feed("prices", [price("tea", 1, NOON)]).tick()
-
-    with Pond(priced) as old, Pond(priced, edition=2) as new:
-        assert counted(feed(old).crash()) == [("late_version", "prices.table", 1, False)]
-        with refusal("late_version", "prices.table"):
-            feed(new)
+        assert counted(pond.feed("prices", [price("tea", 1, NOON)]).tick().crash()) == [("late_version", "prices.table", 1)]
 
 
-def doubted_at_the_start(doubt, place, build):
-    def allowing(app):
-        app.allow(doubt, place)
-        build(app)
-
-    with Pond(build) as old, Pond(allowing, edition=2) as new:
-        assert [counted(old), counted(new)] == [[(doubt, place, 1, False)], [(doubt, place, 1, True)]]
-    with refusal(doubt, place):
-        Pond(build, edition=2)
+def test_late_records_that_no_output_reads_are_counted():
+    with Pond(lambda app: collect(timed(app, "sales").tumbling(60).count("counts").split_late()[0]), start_ms=NOON) as pond:
+        pond.feed("sales", [(NOON, "tea", 1)]).tick().feed("sales", [(NOON - 1, "tea", 1)]).tick()
+        assert counted(pond) == [("late_records", "counts", 1)]
 
 
-def test_the_edition_refuses_late_records_that_no_output_reads():
-    with refusal("late_records", "counts"):
-        Pond(lambda app: collect(timed(app, "sales").tumbling(60).count("counts").split_late()[0]), edition=2)
+def test_latest_gives_a_record_the_newest_row():
+    with Pond(lambda app: collect(timed(app, "sales").join_table(prices(app).latest())), start_ms=NOON + MINUTE) as pond:
+        pond.feed("prices", [price("tea", 1, NOON), price("tea", 2, NOON + 9)]).tick()
+        pond.feed("sales", [(NOON + 5, "tea", 7), (NOON + 5, "jam", 7)]).tick().crash()
+        assert (pond.output("out"), counted(pond)) == ([("tea", (7, 2))], [("unmatched_records", "prices.table", 1)])
 
 
 def test_a_stream_with_event_time_cannot_join_a_plain_table():
@@ -269,54 +262,68 @@ def test_a_stream_with_event_time_cannot_join_a_plain_table():
         Pond(lambda app: collect(timed(app, "sales").left_join_table(prices(app))))
 
 
-@pytest.mark.parametrize(
-    "chain",
-    [
-        lambda app: source(app).running_count("counts").top_by_key("after", 3),
-        lambda app: source(app).fold_state("sums", 0, max).shuffle("on").count_distinct_by_key("after"),
-        lambda app: prices(app).updates().reduce_state("after", mp.sum),
-        lambda app: in_time(timed(app, "in").tumbling(60).allowed_lateness(9).count("minutes")).tumbling(3600).count("after"),
-    ],
-)
-def test_replaced_results(chain):
-    doubted_at_the_start("replaced_results", "after", lambda app: collect(chain(app)))
+def sums(app):
+    return source(app).reduce_state("sums", mp.sum)
+
+
+def revised(app):
+    return timed(app, "in").tumbling(60).allowed_lateness(9).count("minutes")
 
 
 WINDOWS = [lambda app: source(app).window("w", 3, 1), lambda app: source(app).reduce_by_key_and_window("w", mp.sum, 3, 1)]
+CHAINS = [
+    (lambda app: source(app).running_count("counts"), lambda one: one.top_by_key("after", 3), "group_by"),
+    (
+        lambda app: source(app).fold_state("sums", 0, max),
+        lambda one: one.shuffle("on").count_distinct_by_key("after"),
+        "group_by",
+    ),
+    (lambda app: prices(app).updates(), lambda one: one.reduce_state("after", mp.sum), "group_by"),
+    (revised, lambda one: one.tumbling(3600).count("after"), "group_by"),
+    *((window, lambda one: one.running_count("after"), "the stream before the window") for window in WINDOWS),
+    *((window, lambda one: one.to_table("after").updates(), "Pass an inverse") for window in WINDOWS),
+    (sums, lambda one: one.filter(all).to_table("after").updates(), "use its filter"),
+    (
+        lambda app: sums(app).flat_map(lambda pair: [pair] * pair[1]),
+        lambda one: one.to_table("after").updates(),
+        "use its filter",
+    ),
+    (
+        lambda app: prices(app).differences().map(lambda pair: pair[::-1]),
+        lambda one: one.to_table("after").updates(),
+        "Use key_by",
+    ),
+]
 
 
-@pytest.mark.parametrize("window", WINDOWS)
-def test_overlapping_windows(window):
-    doubted_at_the_start("overlapping_windows", "all", lambda app: collect(window(app).running_count("all")))
+@pytest.mark.parametrize(("before", "after", "remedy"), CHAINS)
+def test_a_chain_that_takes_results_for_facts_needs_as_events(before, after, remedy):
+    with pytest.raises(mp.ConfigurationError, match=rf"`after` would .*{remedy}.*as_events\(\)"):
+        Pond(lambda app: collect(after(before(app))))
+    with Pond(lambda app: collect(after(before(app).as_events()))) as pond:
+        assert pond.tick().output("out") == []
 
 
-@pytest.mark.parametrize("window", WINDOWS)
-def test_departed_keys(window):
-    doubted_at_the_start("departed_keys", "b", lambda app: window(app).to_table("b"))
+def test_as_events_keeps_the_keys_and_is_no_change_of_the_program():
+    def build(app, step):
+        totals = step(source(app).reduce_state("sums", mp.sum, key_type=str))
+        collect(totals.update_active_by_key("newest", lambda values, _: values[-1]))
+
+    with Pond(lambda app: build(app, lambda totals: totals)) as pond:
+        pond.feed("in", [("a", 1)]).tick().stop_gracefully().feed("in", [("a", 2)]).tick().crash()
+        pond.build = lambda app: build(app, mp.DStream.as_events)
+        assert pond.feed("in", [("a", 3)]).tick().output("out") == [("a", 1), ("a", 3), ("a", 6)]
 
 
-@pytest.mark.parametrize("step", [lambda sums: sums.filter(all), lambda sums: sums.flat_map(lambda pair: [pair] * pair[1])])
-def test_filtered_results(step):
-    doubted_at_the_start("filtered_results", "b", lambda app: step(source(app).reduce_state("sums", mp.sum)).to_table("b"))
-
-
-def test_unordered_changes():
-    doubted_at_the_start(
-        "unordered_changes", "b", lambda app: prices(app).differences().map(lambda pair: pair[::-1]).to_table("b")
-    )
-
-
-def test_duplicate_key():
-    def by_desk(users):
-        return users.to_table("users").key_by("desks", lambda _, desk: desk).updates()
-
-    assert doubted("duplicate_key", "desks.groups", 1, by_desk, [(1, "a"), (2, "a")]) == [("a", "a")]
+def test_a_row_that_takes_the_key_of_another_fails():
+    with Pond(lambda app: collect(source(app).to_table("users").key_by("desks", lambda _, desk: desk).updates())) as pond:
+        pond.feed("in", [(1, "a"), (2, "a")])
+        with pytest.raises(mp.TaskFailed, match="several rows have the same key in `desks`"):
+            pond.tick()
 
 
 def test_keys_change_hands_within_a_batch():
-    with Pond(
-        lambda app: collect(source(app).to_table("users").key_by("desks", lambda _, row: row[0]).updates()), edition=2
-    ) as pond:
+    with Pond(lambda app: collect(source(app).to_table("users").key_by("desks", lambda _, row: row[0]).updates())) as pond:
         for shift in 0, 1:
             pond.feed("in", [(user, ((user + shift) % 100, user)) for user in range(100)]).tick()
         assert rows_of(pond) == {desk: (desk, (desk - 1) % 100) for desk in range(100)}
@@ -331,7 +338,7 @@ def test_tables_rank_running_counts_and_sum_revised_windows():
         minutes.group_by(lambda key, cents: (key[0], cents)).sum("hours").mirror("copy", mp.PostgresSink("host=unused", "hours"))
 
     views = [(NOON, "a", 100), (NOON + MINUTE, "b", 5), (NOON + 1, "a", 1), (NOON + 2 * MINUTE, None, 0)]
-    results = compared(build, [("views", view) for view in views], edition=2)
+    results = compared(build, [("views", view) for view in views])
     assert (results["out"], dict(results["copy"])) == ([("all", [(2, "a"), (1, "b")])], {"a": 101, "b": 5})
 
 
@@ -349,7 +356,7 @@ def test_a_sum_keeps_no_trace_of_what_has_left():
 def test_a_changed_grouping_is_refused_and_a_new_name_computes_it_anew():
     def program(name, group, kind="count"):
         return lambda app: collect(
-            getattr(source(app).to_table("rows").group_by(lambda _, row: (group, row)), kind)(name).updates()
+            getattr(source(app).to_table("rows").group_by(lambda _, row: (group, row)), kind)(name).updates(), f"{name}-out"
         )
 
     with Pond(program("old", "a")) as pond:
@@ -357,7 +364,7 @@ def test_a_changed_grouping_is_refused_and_a_new_name_computes_it_anew():
         with pytest.raises(mp.ConfigurationError, match="had counts from `rows`, and has sums from `rows` now"):
             pond.tick()
         pond.build = lambda app: (app.removed("old"), program("new", "b", "sum")(app))
-        assert rows_of(pond.tick())["b"] == 11
+        assert rows_of(pond.tick(), "new-out")["b"] == 11
         pond.stop_gracefully().build = program("new", "c", "sum")
         with pytest.raises(mp.Error, match="a row leaves a group that it has never entered"):
             pond.feed("in", [(1, None)]).tick()
@@ -369,7 +376,7 @@ def test_a_new_sink_gets_the_existing_rows_once_whenever_a_crash_comes():
         for sink in sinks:
             collect(table.updates(), sink)
 
-    with Pond(lambda app: build(app, "old"), edition=2) as pond:
+    with Pond(lambda app: build(app, "old")) as pond:
         pond.feed("in", [(1, "a")]).tick().stop_gracefully().build = lambda app: build(app, "old", "new")
         pond.running()
         pond.crash().tick().crash().feed("in", [(2, "b")]).tick().stop_gracefully().tick()
@@ -379,23 +386,21 @@ def test_a_new_sink_gets_the_existing_rows_once_whenever_a_crash_comes():
 
 
 @pytest.mark.parametrize("sinks", [["old", "new"], ["new"]])
-def test_unfilled_reader(sinks):
+def test_a_new_reader_that_cannot_get_the_existing_rows_is_refused(sinks):
     def build(app, sinks):
         updates = source(app).to_table("rows").updates()
         for sink in sinks:
             collect(updates, sink)
 
-    with Pond(lambda app: build(app, ["old"]), edition=2) as pond:
+    with Pond(lambda app: build(app, ["old"])) as pond:
         pond.feed("in", [(1, "a")]).tick().stop_gracefully().build = lambda app: build(app, sinks)
-        with refusal("unfilled_reader", "new"):
+        with pytest.raises(mp.ConfigurationError, match="`new` does not get the existing rows of `rows`.*accept_changed_program"):
             pond.tick()
-        pond.build = lambda app: (app.allow("unfilled_reader", "new"), build(app, sinks))
-        assert (pond.tick().output("new"), counted(pond)) == ([], [("unfilled_reader", "new", 1, True)])
 
 
 def test_tables_join_across_slides_and_changes_of_the_clocks_but_not_across_types():
     def build(app):
-        counts = source(app, "views").reduce_by_key_and_window("counts", mp.sum, 4, 2).to_table("a")
+        counts = source(app, "views").reduce_by_key_and_window("counts", mp.sum, 4, 2).as_events().to_table("a")
         collect(counts.join("both", source(app, "names").to_table("b")).updates())
 
     hours = [datetime.fromisoformat(text) for text in ("2026-03-29T01:00+01:00", "2026-03-29T03:00+02:00")]
@@ -407,7 +412,7 @@ def test_tables_join_across_slides_and_changes_of_the_clocks_but_not_across_type
         pond.feed("views", [(7, 1)]).feed("names", [("7", "tea")]).tick(2)
 
 
-def test_replaced_table():
+def test_a_mirror_of_another_table_needs_a_new_name():
     def program(table, mirror):
         def build(app):
             app.removed("old" if table == "new" else "other")
@@ -415,9 +420,9 @@ def test_replaced_table():
 
         return build
 
-    with Pond(program("old", "out"), edition=2) as pond:
+    with Pond(program("old", "out")) as pond:
         pond.feed("in", [(1, "a")]).tick().stop_gracefully().build = program("new", "out")
-        with refusal("replaced_table", "out"):
+        with pytest.raises(mp.ConfigurationError, match="`out` has the rows of `old`, and reads `new` now"):
             pond.tick()
         pond.build = program("new", "again")
         assert rows_of(pond.tick(), "again") == {1: "a"}
@@ -428,9 +433,9 @@ def test_a_reader_that_gets_a_second_table_would_lack_its_rows():
         one, other = (source(app, f"{name}-in").to_table(name) for name in "ab")
         collect(one.updates().union(other.updates()) if has_both else one.updates())
 
-    with Pond(lambda app: build(app, False), edition=2) as pond:
+    with Pond(lambda app: build(app, False)) as pond:
         pond.feed("b-in", [(1, "a")]).tick().stop_gracefully().build = lambda app: build(app, True)
-        with refusal("unfilled_reader", "out"):
+        with pytest.raises(mp.ConfigurationError, match="`out` does not get the existing rows of `b`"):
             pond.tick()
 
 
@@ -463,9 +468,15 @@ def test_a_row_comes_back_with_its_old_time(kind, generation):
     assert compared(dated, [*records, ("sales", (NOON + 9, "tea", 1))]) == {"out": [("tea", (1, row))]}
 
 
-def test_versions_in_seconds_are_doubted_and_no_results_are_no_agreement():
+def test_only_first_versions_in_seconds_stop_the_pipeline():
+    right, wrong = ([mp.Change("insert", key, {"at": at})] for key, at in [("tea", NOON), ("jam", NOON // 1000)])
+    with Pond(dated, start_ms=NOON) as pond, pytest.raises(mp.ConfigurationError, match=r"`prices\.table` look like seconds"):
+        pond.feed("prices", wrong).tick()
     with Pond(dated, start_ms=NOON) as pond:
-        pond.feed("prices", [mp.Change("insert", "tea", {"at": NOON // 1000})]).tick()
-        assert counted(pond) == [("time_unit", "prices.table", 1, False)]
+        pond.feed("prices", right).tick().feed("prices", wrong).tick().feed("sales", [(NOON, "tea", 1)]).tick()
+        assert pond.output("out") == [("tea", (1, {"at": NOON}))]
+
+
+def test_no_results_are_no_agreement():
     with pytest.raises(AssertionError, match="no sink has a result"):
         compared(priced, RISING[:1])

@@ -20,9 +20,7 @@ struct Price {
 fn main() -> millpond::Result<()> {
     let [shop, name] = [1, 2].map(|at| std::env::args().nth(at).expect("usage: hourly_turnover CONNECTION TABLE"));
     let follow = |table| PostgresSource::table(&shop, table).slot(format!("{name}_{table}"));
-    // A foreign key gives each order a price, and commits are in order.
-    let builder = StreamingContext::builder(&name).directory(format!("{name}.pond")).edition(2);
-    let builder = builder.allow(Doubt::UNMATCHED_RECORDS, "prices.table").allow(Doubt::LATE_RECORDS, "at.prices.table");
+    let builder = StreamingContext::builder(&name).directory(format!("{name}.pond"));
     let context = builder.open(|graph| {
         let prices = graph.source("prices", follow("prices").changes::<Price>()).as_table(|price| price.item);
         graph

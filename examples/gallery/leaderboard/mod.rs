@@ -30,6 +30,8 @@ pub fn pipeline(graph: &Graph, io: &Io) {
         .map(|score| ((score.game, score.player), u64::from(score.points)))
         .fold_state("totals", 0, |total: u64, points| total + points)
         .served()
+        // `rank` takes out the total that a new one replaces.
+        .as_events()
         .map(|((game, player), points)| (game, Entry { player, points }))
         .fold_state("top", Vec::new(), rank)
         .served()

@@ -45,10 +45,8 @@ struct Invoice {
 fn run(arguments: Arguments) -> millpond::Result<()> {
     let kafka = KafkaConnection::from_properties(arguments.properties)?;
     let registry = SchemaRegistry::at(arguments.registry);
-    let builder = StreamingContext::builder("priced-orders")
-        .edition(2)
-        .directory(arguments.directory)
-        .batch_interval(milliseconds(200));
+    let builder =
+        StreamingContext::builder("priced-orders").directory(arguments.directory).batch_interval(milliseconds(200));
     let context = builder.open(|graph| {
         let changes = Debezium::<i32, Item>::with_registry(&registry);
         let items = graph.table("items", kafka.subscribe(["shop.public.items"]).with_decoder(changes));

@@ -75,7 +75,7 @@ fn run(options: &Options) -> Result<()> {
     let (name, pipeline, api, page) = *service.expect("clap accepts only these names");
     let directory = options.directory.join(name);
     let io = options.io(&directory)?;
-    let mut builder = millpond_gallery::with_edition(StreamingContext::builder(name))
+    let mut builder = StreamingContext::builder(name)
         .directory(directory.join("pond"))
         .batch_interval(milliseconds(500))
         .console(&options.console);

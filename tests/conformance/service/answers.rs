@@ -222,3 +222,21 @@ fn served_state_is_enough_as_output() {
         running.stop().unwrap();
     }
 }
+
+#[test]
+fn a_request_with_a_stray_answer_is_a_dead_letter_and_the_service_continues() {
+    let app = App::new();
+    let served = serve(&app, |asked| {
+        app.sink(asked.graph().dead_letters(10));
+        asked.flat_map(|(id, kind)| match kind {
+            0 => vec![(id.clone(), 1), (id, 2)],
+            1 => vec![("other".to_owned(), 1)],
+            _ => vec![(id, kind)],
+        })
+    });
+    let (running, asker) = served.unwrap();
+    let answers = [("twice", 0), ("elsewhere", 1), ("good", 5)].map(|(id, kind)| ask(&asker, id, kind));
+    assert_eq!(answers, [Err(ErrorKind::Program), Err(ErrorKind::Program), Ok(5)]);
+    assert_eq!(app.output::<serde_json::Value>(2).len(), 2);
+    running.stop().unwrap();
+}

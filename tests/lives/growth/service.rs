@@ -74,8 +74,7 @@ impl Shop {
         describe: impl Fn(&Graph<'_>) + Send + Sync + 'static,
     ) -> Result<Process> {
         let disk = TempDir::new().unwrap();
-        let builder =
-            StreamingContext::builder(self.id).edition(2).directory(disk.path()).batch_interval(milliseconds(50));
+        let builder = StreamingContext::builder(self.id).directory(disk.path()).batch_interval(milliseconds(50));
         let builder = builder.state_backend(StateBackend::Memory).threads(1).partitions(2);
         let builder = builder.cluster(ClusterStorage { only: Some(task..task + 1), ..self.storage.clone() });
         let context = settings(builder).open(move |graph| {
@@ -111,7 +110,6 @@ impl Shop {
     /// Counts in windows of event time, without a shuffle.
     fn counting(&self, task: u32, marks: Watermarks, slide_ms: u64, settings: impl Settings) -> Process {
         let (topic, out) = (self.topic.clone(), self.out.clone());
-        let settings = |builder: Builder<InCluster>| settings(builder.allow(millpond::Doubt::LATE_RECORDS, "counts"));
         let process = self.start(task, settings, move |graph| {
             let pairs: Pairs<'_> = graph.source("in", CoPartitioned(topic.reader().json()));
             pairs.clone().sink("read", out.sink());

@@ -314,7 +314,9 @@ class DStream(Outside[T], Collecting[T], Generic[T]):
             if left and right and key is not None:
                 return [(key, (one, partner)) for one in left for partner in right]
             if not keeps:
-                _doubts.raise_("unmatched_records", "join drops records without a partner in the same batch", count=len(left + right))
+                _doubts.raise_(
+                    "unmatched_records", "join drops records without a partner in the same batch", count=len(left + right)
+                )
             alone = [(key, (one, None)) for one in left if "keeps_left" in keeps]
             return alone + [(key, (None, one)) for one in right if "keeps_right" in keeps]
 
@@ -586,7 +588,9 @@ class DStream(Outside[T], Collecting[T], Generic[T]):
         The functions `key` and `value` choose both from any record.
         """
         # A sink asks its input whether None is a removal.
-        (self._of(self._node.input) if self._node.input and self._node.operator == "as_events" else self)._sink(name, sink, key, value)
+        (self._of(self._node.input) if self._node.input and self._node.operator == "as_events" else self)._sink(
+            name, sink, key, value
+        )
 
     def for_each_batch(self, function: Callable[[list[T], int], object]) -> None:
         """Calls `function(records, batch time in ms)` for each batch. After a crash, it can be called again for a batch."""

@@ -2,15 +2,18 @@
 
 import enum
 from datetime import datetime, timezone
-from decimal import Decimal
 from typing import NamedTuple
-from zoneinfo import ZoneInfo
 
+import millpond as mp
 import pytest
 from pipelines import collect, in_time, source
-from test_doubts import counted, refusal
+from test_table_lives import counted
 
 NOON = datetime(2026, 5, 6, 12, tzinfo=timezone.utc)
+
+
+def refusal(place):
+    return pytest.raises(mp.ConfigurationError, match=f"the join at `{place}` looks for keys of the type")
 
 
 def timed(stream, name):
@@ -51,16 +54,25 @@ def fed(test, left, right):
 
 
 @pytest.mark.parametrize("kind", JOINS)
-def test_unlike_keys(pond, kind):
-    build, place = joining(kind), JOINS[kind][1]
-    shown = fed(fed(pond(build), [7], ["7"]), [8], ["8"])
-    assert counted(shown) == [("unlike_keys", place, 1, False)]
-    assert "`int` among keys of the type `str`" in shown.doubts()[0].detail
-    with refusal("unlike_keys", place):
-        fed(pond(build, edition=2), [7], ["7"])
-    allowed = pond(lambda app: (app.allow("unlike_keys", place), build(app)), edition=2)
-    assert counted(fed(allowed, [7], ["7"])) == [("unlike_keys", place, 1, True)]
-    assert counted(fed(pond(build, edition=2), [7], [8])) == []
+def test_keys_of_different_types_stop_a_join(pond, kind):
+    with refusal(JOINS[kind][1]) as stopped:
+        fed(pond(joining(kind)), [7], ["7"])
+    assert "`int` among keys of the type `str`" in str(stopped.value)
+    assert fed(pond(joining(kind)), [7], [8]).output("letters") == []
+
+
+@pytest.mark.parametrize("match_none", [True, False])
+def test_a_join_counts_the_records_without_a_partner(pond, match_none):
+    test = pond(lambda app: collect(source(app).join(source(app, "other"), match_none=match_none)))
+    test.feed("in", [(1, "a"), (2, "b"), (2, "c")]).feed("other", [(1, "x"), (3, "y")]).tick()
+    assert test.output("out") == [(1, ("a", "x"))]
+    assert [(kind, count) for kind, _, count in counted(test)] == [("unmatched_records", 3)]
+
+
+def test_a_word_that_comes_first_among_numbers_stops_nothing(pond):
+    test = fed(pond(joining("table")), ["guest"], [7]).stop_gracefully()
+    test.feed("in", [("guest", 2)]).tick().feed("in", [(7, 3)]).tick()
+    assert test.output("out") == [("guest", (1, None)), ("guest", (2, None)), (7, (3, "row"))]
 
 
 class Shop(NamedTuple):
@@ -74,32 +86,28 @@ class Country(enum.Enum):
 @pytest.mark.parametrize(
     ("left", "right"),
     [
-        (7, 7.0),
-        (7, Decimal(7)),
-        (1, True),
         ("a", b"a"),
         (("a", 7), ("a", "7")),
         ((7,), Shop(7)),
         ("de", Country.DE),
         (NOON, NOON.replace(tzinfo=None)),
-        (NOON, NOON.astimezone(ZoneInfo("Europe/Berlin"))),
     ],
 )
-def test_keys_that_look_alike_are_doubted(pond, left, right):
-    with refusal("unlike_keys", "rows"):
-        fed(pond(joining("table"), edition=2), [left], [right])
+def test_keys_that_only_look_alike_stop_a_join(pond, left, right):
+    with refusal("rows"):
+        fed(pond(joining("table")), [left], [right])
 
 
 @pytest.mark.parametrize(
     ("left", "right"), [([None], [7]), (["guest", 7], [8]), ([7], [*"abcdef", 8]), ([2**70], [7]), ([("a", None)], [("a", 1)])]
 )
-def test_sides_with_a_common_type_or_with_none_are_not_doubted(pond, left, right):
-    assert counted(fed(pond(joining("table"), edition=2), left, right)) == []
+def test_sides_with_a_common_type_or_with_none_are_joined(pond, left, right):
+    assert len(fed(pond(joining("table")), left, right).output("out")) == len(left)
 
 
 def test_a_corrected_program_joins_the_batch_that_was_stopped(pond):
-    test = pond(joining("table"), edition=2)
-    with refusal("unlike_keys", "rows"):
+    test = pond(joining("table"))
+    with refusal("rows"):
         fed(test, ["7"], [7])
 
     def corrected(app):
@@ -111,16 +119,13 @@ def test_a_corrected_program_joins_the_batch_that_was_stopped(pond):
     assert test.tick().output("out") == [(7, (1, "row"))]
 
 
-@pytest.mark.parametrize(
-    ("kind", "doubt", "place"),
-    [("table", "unlike_keys", "rows"), ("between", "changed_key_type", "paid"), ("by time", "unlike_keys", "rows")],
-)
-def test_stored_keys_count_after_a_start(pond, kind, doubt, place):
-    test = pond(joining(kind), edition=2).feed("other", [(7, "row")]).tick().stop_gracefully()
-    with refusal(doubt, place):
+@pytest.mark.parametrize("kind", ["table", "between", "by time"])
+def test_stored_keys_count_after_a_start(pond, kind):
+    test = pond(joining(kind)).feed("other", [(7, "row")]).tick().stop_gracefully()
+    with pytest.raises(mp.ConfigurationError, match=f"`{JOINS[kind][1]}`.*`(int|str)`.*`(int|str)`"):
         test.feed("in", [("7", 1)]).tick()
 
 
-def test_the_stored_keys_of_a_table_rule_the_doubt_out(pond):
-    test = pond(joining("table"), edition=2).feed("other", [(7, "row"), ("default", "row")]).tick().stop_gracefully()
-    assert counted(fed(test, [8], ["guest"])) == []
+def test_the_stored_keys_of_a_table_show_that_it_has_several_types(pond):
+    test = pond(joining("table")).feed("other", [(7, "row"), ("default", "row")]).tick().stop_gracefully()
+    assert fed(test, [8], ["9"]).output("out") == [(8, (1, None))]
