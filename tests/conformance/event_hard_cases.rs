@@ -104,7 +104,7 @@ impl SourcePartition<u64> for Part {
 
 /// Counts the records of each ten seconds. Returns the windows and the late records of each batch.
 fn count_tens(batches: &'static [Parts], crash_every: u64) -> (Windows, Vec<Vec<Late<u64>>>) {
-    count_tens_with(Watermarks::ascending(), batches, crash_every)
+    count_tens_with(Watermarks::ascending().keep_pace(), batches, crash_every)
 }
 
 fn count_tens_with(marks: Watermarks, batches: &'static [Parts], crash_every: u64) -> (Windows, Vec<Vec<Late<u64>>>) {

@@ -68,7 +68,7 @@ pub(crate) fn run<U: Clone + Serialize + DeserializeOwned + Send + 'static>(
     bench.tick_with_crashes(count as u64, input.crash_every as u64, || {
         bench.builder().partitions(3).checkpoint_interval(seconds(15)).open(|graph| {
             // Longer than a source can have empty batches before its end.
-            let marks = Watermarks::bounded_out_of_orderness(seconds(2)).idle_after(seconds(10));
+            let marks = Watermarks::bounded_out_of_orderness(seconds(2)).idle_after(seconds(10)).keep_pace();
             let marks = marks.at_most_ahead(seconds(1000));
             let events = |name: &str, queue: &Queue<Event>| {
                 let events =

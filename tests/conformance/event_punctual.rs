@@ -13,7 +13,7 @@ use crate::support::*;
 const DAY_S: u64 = 86_400;
 
 fn marks() -> Watermarks {
-    Watermarks::bounded_out_of_orderness(seconds(5)).idle_after(seconds(3))
+    Watermarks::bounded_out_of_orderness(seconds(5)).idle_after(seconds(3)).keep_pace()
 }
 
 /// Counts the records of each minute, a month after their times. A record is its time in seconds.

@@ -35,7 +35,7 @@ impl Plan {
         let count = batches.len() + QUIET;
         bench.tick_with_crashes(count as u64, crash_every as u64, || {
             bench.builder().partitions(3).checkpoint_interval(seconds(15)).open(|graph| {
-                let marks = Watermarks::bounded_out_of_orderness(bound).idle_after(seconds(2));
+                let marks = Watermarks::bounded_out_of_orderness(bound).idle_after(seconds(2)).keep_pace();
                 let marks = marks.at_most_ahead(Duration::MAX);
                 let events = graph.source("events", source(&queue)).event_time("time", |(_, time_ms)| *time_ms, marks);
                 let windows = events.map(|(key, time_ms)| (key, time_ms)).sliding(size, slide);
@@ -188,7 +188,7 @@ fn et5_downtime_is_not_silence() {
         let queue = queue_of(vec![vec![(1_u8, 100_000_u64)]]);
         let start = || {
             bench.start(|graph| {
-                let marks = Watermarks::ascending().idle_after(seconds(3)).at_most_ahead(Duration::MAX);
+                let marks = Watermarks::ascending().idle_after(seconds(3)).keep_pace().at_most_ahead(Duration::MAX);
                 let events = graph.source("events", source(&queue)).event_time("time", |(_, ms)| *ms, marks);
                 let counts = events.map(|(key, _)| (key, 1_u64)).tumbling(seconds(10)).reduce("counts", |a, b| a + b);
                 let (counts, late) = counts.split_late::<(u8, u64)>();

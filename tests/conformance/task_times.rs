@@ -145,7 +145,7 @@ impl Application {
 const HOUR: u64 = 3_600_000;
 
 fn timed(clicks: DStream<'_, Click>, idle_ms: Option<u64>) -> EventStream<'_, (u64, u64)> {
-    let watermarks = Watermarks::ascending();
+    let watermarks = Watermarks::ascending().keep_pace();
     let watermarks = idle_ms.map_or(watermarks.wait_for_idle(), |ms| watermarks.idle_after(milliseconds(ms)));
     clicks.event_time("time", |click| click.1, watermarks).map_values(|_| 1)
 }
@@ -260,7 +260,8 @@ fn an_idle_task_with_an_open_window_holds_the_next_stage_back() {
 #[test]
 fn duplicates_and_partners_from_different_tasks_meet() {
     let mut app = Application::new(|clicks, out| {
-        let right = clicks.clone().event_time("right-time", |click| click.1, Watermarks::ascending()).shuffle("right");
+        let marks = Watermarks::ascending().keep_pace();
+        let right = clicks.clone().event_time("right-time", |click| click.1, marks).shuffle("right");
         let left = timed(clicks, None).shuffle("left").drop_duplicates_within("once", |click| click.0, seconds(1));
         per_hour(left.join_between("pairs", right, seconds(1), seconds(1)).map_values(|(_, time_ms)| time_ms), out);
     });

@@ -72,7 +72,8 @@ impl World {
     }
 
     pub(super) fn describe_events(&self, input: DStream<'_, String>) {
-        let marks = Watermarks::bounded_out_of_orderness(Duration::from_millis(DISORDER_MS)).idle_after(IDLE);
+        let marks =
+            Watermarks::bounded_out_of_orderness(Duration::from_millis(DISORDER_MS)).idle_after(IDLE).keep_pace();
         let timed = |name| input.clone().event_time(name, |record| time_ms(record), marks.at_most_ahead(Duration::MAX));
         let words = timed("times").map(|record| (word(&record).to_owned(), record));
         let (counts, late) = count(words, "events").split_late::<(String, String)>();

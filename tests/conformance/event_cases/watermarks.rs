@@ -66,7 +66,7 @@ fn check((origin, settings, steps): &Case, has_right: bool) {
 #[test]
 fn the_watermark_of_one_source_is_that_of_flink() {
     let bound = Watermarks::bounded_out_of_orderness(milliseconds(10));
-    let idle = Watermarks::ascending().idle_after(seconds(2));
+    let idle = Watermarks::ascending().idle_after(seconds(2)).keep_pace();
     let cases: &[Case] = &[
         ("BoundedOutOfOrdernessWatermarksTest.testWatermarkBeforeEvent", [bound; 2], &[("", "-"), ("", "-")]),
         ("BoundedOutOfOrdernessWatermarksTest.testWatermarkAfterEvent", [bound; 2], &[("a@1337", "1327")]),
@@ -81,7 +81,7 @@ fn the_watermark_of_one_source_is_that_of_flink() {
             &[("a@723456", "723446"), ("", "723446")],
         ),
         (
-            // In Flink, the watermark of an idle source stays. Here it advances by a second for each batch.
+            // In Flink, the watermark of an idle source stays. With `keep_pace`, it advances by a second for each batch.
             "WatermarksWithIdlenessTest.testIdleActiveIdle",
             [idle; 2],
             &[
@@ -103,7 +103,7 @@ fn the_watermark_of_one_source_is_that_of_flink() {
 
 #[test]
 fn the_watermark_of_two_sources_is_that_of_flink_and_spark() {
-    let idle = Watermarks::ascending().idle_after(seconds(2));
+    let idle = Watermarks::ascending().idle_after(seconds(2)).keep_pace();
     let bound = |bound_s| Watermarks::bounded_out_of_orderness(seconds(bound_s)).wait_for_idle();
     let cases: &[Case] = &[
         (

@@ -451,10 +451,10 @@ class DStream(Outside[T], Collecting[T], Generic[T]):
     ) -> DStream[tuple[K, S]]:
         """Folds the values of each key into a state that starts as a copy of `initial`. Returns the keys of each batch."""
         checked(function, "fold_state")
-        fresh, doubts = _doubts.deferred(_functions.copies_of, initial)
+        fresh = _functions.copies_of(initial)
         update = _functions.fold(function, lambda value: function(fresh(), value))
         return self._update("update_active_by_key", name, update, function, key_type, type(initial))._option(
-            "fold_state", doubts=doubts, accumulates=True
+            "fold_state", accumulates=True
         )
 
     @overload
