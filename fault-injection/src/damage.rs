@@ -101,12 +101,12 @@ pub const KINDS: &[Kind] = &[
     kind("pond", ("LOCK", ""), Newest, At::Middle, [GoesOn; 3]),
     kind("pond", ("note", ""), Newest, At::Middle, [GoesOn; 3]),
     kind("pond", ("starts", ""), Newest, At::Middle, [GoesOn; 3]),
-    // The log: damage below the synced position is detected. A cut in the newest segment is only logged (N3).
+    // The log: damage below the synced position is detected.
     kind("pond/log", ("", ".log"), Before, At::Byte(16), [Refused(".log"), Refused(".log"), GAP]),
     kind("pond/log", ("", ".log"), Before, At::Byte(HEADER_BYTES + 40), [Refused(".log"), Refused(".log"), GAP]),
     kind("pond/log", ("", ".log"), Before, At::End, [GoesOn, GoesOn, GAP]),
     kind("pond/log", ("", ".log"), Newest, At::Byte(16), [Refused(".log"), Refused(".log"), LOST]),
-    kind("pond/log", ("", ".log"), Newest, At::Byte(HEADER_BYTES + 40), [Refused(".log"), GoesOn, LOST]),
+    kind("pond/log", ("", ".log"), Newest, At::Byte(HEADER_BYTES + 40), [Refused(".log"), Refused(".log"), LOST]),
     kind("pond/log", ("", ".log"), Newest, At::End, [GoesOn, GoesOn, LOST]),
     // The marker of the newest segment proves nothing if it is damaged, and is created again if it is missing.
     kind("pond/log", ("", ".log.newest"), Newest, At::Middle, [GoesOn; 3]),

@@ -63,6 +63,13 @@ pub(crate) enum Command {
     Replan(Place),
     /// Print the records of the batch that fails or hangs, each with its origin
     Records(Place),
+    /// Let a Python program read JSON as in a directory of this release, from its next start on. Stop it gracefully first
+    ParseLike {
+        #[command(flatten)]
+        place: Place,
+        /// As the page on upgrades names it
+        release: String,
+    },
     /// Take back an order that is not carried out yet
     Cancel {
         #[command(flatten)]
@@ -99,6 +106,7 @@ pub(crate) fn run(command: Command) -> Result<ExitCode> {
         Command::Replan(place) => (place, Some(Order::Replan)),
         Command::Records(Place { directory, task: None, .. }) => return records(Path::new(&directory)),
         Command::Records(place) => (place, Some(Order::Records)),
+        Command::ParseLike { place, release } => (place, Some(Order::ParseLike { release })),
         Command::Cancel { place, id } => (place, Some(Order::Cancel { id })),
         Command::Orders(place) => (place, None),
     };

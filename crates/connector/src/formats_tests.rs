@@ -32,6 +32,10 @@ b8 0b 00 00 00 00 00 00                          # last batch
 01 00 00 00 09                                   # its position
 01 00 00 00                                      # a watermark
 f4 01 00 00 00 00 00 00                          # 500 ms
+01 00 00 00 01 00 00 00 74                       # one table, and its name
+d0 07 00 00 00 00 00 00                          # it is complete up to here
+01 00 00 00 00 00 00 00 00 00 00 00              # the sources were watched for 0 ms
+00 00 00 00 00 00 00 00                          # no span, and no lead
 4d 00 00 00 00 00 00 00                          # chain";
 
 const SHORT_PLAN: &str = "\
@@ -86,7 +90,10 @@ fn plan() -> BatchPlan {
         first: BatchTime::from_ms(1000),
         last: BatchTime::from_ms(3000),
         sources: vec![SourcePlan { source: "s".into(), plan }],
+        tables: vec![("t".into(), 2000)],
+        elapsed_ms: Some(0),
         chain: 77,
+        ..BatchPlan::default()
     }
 }
 
@@ -99,7 +106,7 @@ fn the_bytes_are_those_of_the_page() {
     let block = Block { source: "s".into(), records: 2, position: vec![5], payload: b"ab".to_vec() };
     for (what, entry, kind, example) in [
         ("a block", LogEntry::Block(block), 1, BLOCK),
-        ("a plan", LogEntry::Plan(plan()), 2, PLAN),
+        ("a plan", LogEntry::Plan(plan()), 6, PLAN),
         ("a run", LogEntry::Run([3; 16]), 3, RUN),
         ("the introduction of a sink", LogEntry::SinkIntroduced("out".into()), 4, SINK),
     ] {
@@ -108,7 +115,7 @@ fn the_bytes_are_those_of_the_page() {
     }
     let short = ShortPlan { whole: BlockId([8; 16]), indexes: vec![vec![4]], plan: plan() };
     let short = LogEntry::ShortPlan(short);
-    assert_eq!(short.kind(), 5);
+    assert_eq!(short.kind(), 7);
     let bytes = short.encode();
     let (reference, rest) = bytes.split_at(28);
     check("a short plan", reference, SHORT_PLAN);
@@ -134,7 +141,12 @@ fn the_hashes_are_those_of_released_cursors() {
     let digest = records.digest();
     assert_eq!((digest.sum, digest.count), (SUM, 3));
     assert_eq!(digest.chain(5, BatchTime::from_ms(3000)), DIGEST_CHAIN);
-    assert_eq!(plan().chain_from(5), PLAN_CHAIN);
+    let bytes = LogEntry::Plan(plan()).encode();
+    let (body, chain) = bytes.split_at(bytes.len() - 8);
+    assert_eq!(plan().chain_from(5), xxhash_rust::xxh3::xxh3_64(&[&5_u64.to_le_bytes(), body].concat()));
+    // Kind 2 ends with the sources.
+    let earlier = LogEntry::decode(2, &[&body[..body.len() - 37], chain].concat());
+    assert!(matches!(earlier, Ok(LogEntry::Plan(plan)) if plan.chain_from(5) == PLAN_CHAIN));
 }
 
 const DATUM: &str = "\

@@ -19,8 +19,7 @@ pub(crate) const FOLDER: &str = "orders";
 pub(crate) const KEY: &str = "order/";
 /// An order expires after this time, so that it cannot apply to a later incident.
 pub(crate) const VALID_MS: u64 = 3_600_000;
-/// Orders that version 1 had are still written with it.
-const VERSION: u32 = 2;
+const VERSION: u32 = 3;
 /// The file in which an application answers [`Order::Records`], relative to its directory.
 pub const RECORDS_FILE: &str = "orders/records.jsonl";
 
@@ -71,6 +70,12 @@ pub enum Order {
     Replan,
     /// Lists the records of the oldest batches that are not committed in [`RECORDS_FILE`]. An application that is stuck needs no restart for it.
     Records,
+    /// Makes a Python program read JSON as in a directory of this release from now on. Another parser can make other keys of the same
+    /// input. The application must have stopped gracefully.
+    ParseLike {
+        /// As the page on upgrades names it.
+        release: String,
+    },
     /// Closes an order that is not carried out yet, and is not kept itself.
     Cancel {
         /// The [id](GivenOrder::id) of that order.
@@ -111,6 +116,12 @@ impl Order {
         order.write(directory.as_ref()).map(|()| order)
     }
 
+    /// Returns the number of the parser that it chooses, if any.
+    pub(crate) fn parser(&self) -> Result<Option<u8>> {
+        let Order::ParseLike { release } = self else { return Ok(None) };
+        crate::engine::legacy::heritage::parser_of(release).map(Some)
+    }
+
     /// Returns the record of a new order. One that waits already is renewed, so a repeated command does not apply twice.
     pub(crate) fn given(self, task: Option<u32>, earlier: Vec<GivenOrder>) -> Result<GivenOrder> {
         if let Order::Cancel { id } = &self {
@@ -121,7 +132,7 @@ impl Order {
                 .ok_or_else(|| Error::configuration(format!("no order `{id}` waits. `millpond orders` lists them")))?;
             return Ok(GivenOrder { outcome: Some("Cancelled".into()), ..open });
         }
-        let version = if matches!(self, Order::Forget { .. } | Order::Replan | Order::Records) { VERSION } else { 1 };
+        self.parser()?;
         let given_ms = SystemClock::new().wall_ms();
         let is_same = |given: &GivenOrder| given.outcome.is_none() && (&given.order, given.task) == (&self, task);
         if let Some(same) = earlier.into_iter().find(is_same) {
@@ -130,7 +141,7 @@ impl Order {
         let random =
             getrandom::u32().map_err(|error| Error::new(ErrorKind::Retry, format!("no random number: {error}")))?;
         let id = format!("{given_ms}-{random:08x}");
-        Ok(GivenOrder { version, id, given_ms, task, order: self, outcome: None, sought_after: None })
+        Ok(GivenOrder { version: VERSION, id, given_ms, task, order: self, outcome: None, sought_after: None })
     }
 }
 
@@ -219,6 +230,7 @@ impl fmt::Display for GivenOrder {
             Order::Forget { operator, .. } => write!(f, "drop the state of a key of `{operator}`"),
             Order::Replan => write!(f, "plan again what is not committed"),
             Order::Records => write!(f, "list the records that are not committed"),
+            Order::ParseLike { release } => write!(f, "read JSON like release {release}"),
             Order::Cancel { id } => write!(f, "cancel order {id}"),
         }?;
         write!(

@@ -243,10 +243,10 @@ def test_no_awaitable_needs_a_thread_of_the_executor():
 def test_an_overloaded_application_stops_gracefully_and_a_changed_one_does_the_rest(tmp_path):
     app, channel, words = application(graceful_stop_timeout=15)
     words.map(lambda word: time.sleep(0.1) or word).running_count("counts").sink("out", mp.FileSink("out"))
-    with app.start() as running:
+    with app.start():
         for _ in range(600):
             channel.push_blocking("a")
-    assert [raised.doubt for raised in running.doubts()] == ["unfinished_stop"]
+    assert "a\t600" not in lines_in(tmp_path / "out")
     app, _, words = application(batch_interval=0.05)
     words.running_count("counts").sink("out", mp.FileSink("out"))
     app.start().stop_gracefully()
@@ -345,14 +345,14 @@ def test_a_stop_withdraws_the_first_plan_of_a_topic_that_is_read_from_its_beginn
         channel.push_blocking("a")
 
     def counting(pause, **options):
-        app = mp.StreamingContext(topic, directory="counting", edition=2, partitions=1, **options)
+        app = mp.StreamingContext(topic, directory="counting", partitions=1, **options)
         words = app.source("in", mp.KafkaSource(brokers, topic)).map(lambda word: is_busy.set() or time.sleep(pause) or word)
         words.running_count("counts").sink("out", mp.FileSink("out"))
         return app.start()
 
-    with counting(0.2, graceful_stop_timeout=15) as running:
+    with counting(0.2, graceful_stop_timeout=15):
         until("the first batch", is_busy.is_set)
-    assert [raised.doubt for raised in running.doubts()] == ["unfinished_stop"]
+    assert "a\t400" not in lines_in(tmp_path / "out")
     with counting(0):
         until("all words", lambda: lines_in(tmp_path / "out")[-1:] == ["a\t400"])
 
@@ -542,7 +542,7 @@ def test_pushes_that_open_calls_hold_back_have_a_lag():
 def test_without_a_sink_the_failing_request_is_listed():
     def run(*texts):
         app = mp.StreamingContext(
-            "life", directory="pond", batch_interval=0.05, checkpoint_interval=3600, partitions=1, edition=2
+            "life", directory="pond", batch_interval=0.05, checkpoint_interval=3600, partitions=1
         )
         requests = mp.Requests(id_retention=3600)
         app.source("in", requests).map_values(int).answer(requests)

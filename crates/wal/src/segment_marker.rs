@@ -61,7 +61,7 @@ impl SegmentMarker {
         Ok(())
     }
 
-    /// Records that the marked segment is synced up to `end`. A failure is only a doubt, because the frames are durable.
+    /// Records that the marked segment is synced up to `end`. A failure is only counted, because the frames are durable.
     pub(crate) fn note_synced(&mut self, end: Position) {
         if let Err(error) = self.write(end) {
             let detail = format!("cannot note the end of the log in {}: {error}", self.directory.display());

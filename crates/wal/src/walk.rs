@@ -16,7 +16,6 @@ use crate::fs::{Access, FileHandle, FileSystem, read_full};
 use crate::position::{Frame, Position, SegmentInfo};
 use crate::reader::{Next, SegmentReader};
 use crate::segment_marker;
-use millpond_connector::doubt::{Doubt, Doubts};
 use millpond_connector::remedy::ON_THE_BUILDER;
 
 /// A place where durable data is corrupt or missing.
@@ -300,12 +299,10 @@ impl Walk {
             // In a live log, the writer may have passed this offset between the two reads, so read it again.
             reader.refresh();
         };
-        // A file that was cut short still opens (N3).
-        if next.is_none() && link.file_bytes < link.synced_end {
-            let (path, from, to) = (link.path.display(), reader.offset(), link.synced_end);
-            let detail = format!("{path} was cut short: the acknowledged writes from offset {from} to {to} are lost");
-            Doubts::here().note(Doubt::TRUNCATED_LOG, 1, detail);
-        }
+        let is_cut = next.is_none() && link.file_bytes < link.synced_end;
+        let reason = reason.or_else(|| {
+            is_cut.then(|| format!("the file was cut short; the log was synced up to offset {}", link.synced_end))
+        });
         self.next_sequence = reader.sequence();
         self.segments.push(SegmentInfo {
             segment,

@@ -36,6 +36,10 @@ mod engine {
     pub(crate) mod base {
         pub(crate) mod manifest;
     }
+    pub(crate) mod legacy {
+        pub(crate) mod manifest;
+        pub(crate) mod task_record;
+    }
     pub(crate) mod stored {
         mod names;
         pub(crate) mod record;

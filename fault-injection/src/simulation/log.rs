@@ -22,6 +22,10 @@ pub(super) struct Acknowledged {
 }
 
 impl Acknowledged {
+    pub(super) fn is_all_planned(&self) -> bool {
+        self.blocks.is_empty()
+    }
+
     /// Discards the blocks that are in no plan, together with their source.
     pub(super) fn give_up_blocks(&mut self) {
         self.blocks.clear();

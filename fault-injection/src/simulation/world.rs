@@ -237,7 +237,7 @@ impl World {
             self.crash_disk();
         } else if stopped {
             let error = running.await_termination().err();
-            let is_drained = running.doubts().iter().all(|raised| raised.doubt != millpond::Doubt::UNFINISHED_STOP);
+            let is_drained = self.home.acknowledged.lock().is_ok_and(|log| log.is_all_planned());
             self.process = None;
             self.ended_ms = Some(self.scheduler.outside_ms());
             self.scheduler.bury(Some(process));

@@ -13,6 +13,8 @@ mod poison;
 mod real_time;
 mod starts;
 mod store;
+mod table_loads;
+mod upgrades;
 mod wrong_clocks;
 
 use std::path::PathBuf;

@@ -40,14 +40,15 @@ fn a_backlog_of_a_slow_program_comes_in_small_batches_from_the_first_one() {
 }
 
 #[test]
-fn doubt_unfinished_stop() {
+fn an_overloaded_stop_leaves_the_rest_to_the_next_start_without_an_incident() {
     let bench = Bench::new();
     let life = Life::with(&bench, |builder| builder.graceful_stop_timeout(seconds(12)), &|pairs| {
         sums(slowly(pairs)).sink("out", bench.collection.sink());
     });
     life.batch(&[(100, 1)]).begin(&[(100, 1); 300]);
     life.running.stop_gracefully().unwrap();
-    assert_eq!(life.running.doubts()[0].doubt, Doubt::UNFINISHED_STOP);
+    assert_eq!(life.running.doubts(), []);
+    assert!(output::<(u64, u64)>(&bench.collection, "out").last().is_some_and(|(_, sum)| *sum < 301));
     let progress = life.running.progress();
     assert_eq!(progress.planned, progress.snapshot);
     // The second start replays the new plan, which follows the withdrawn one in the log.

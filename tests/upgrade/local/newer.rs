@@ -101,7 +101,7 @@ fn append_block(payload: &[u8]) {
     append(block.kind(), &block.encode());
 }
 
-/// Plans the next batch, in a newer format for one source or with newer rules.
+/// Plans the next batch, in a newer format for one source.
 fn append_plan(newer: &str) {
     let plan_of = |source: InspectedSource| {
         let positions = source.at_planned.into_iter();
@@ -112,12 +112,9 @@ fn append_plan(newer: &str) {
             plan: Plan { read, records, positions, blocks: Vec::new(), watermark_ms: None },
         }
     };
-    let mut sources: Vec<_> = inspect(pond()).expect("it is intact").sources.into_iter().map(plan_of).collect();
-    if newer == "/rules" {
-        sources.push(SourcePlan { source: newer.into(), plan: Plan { read: vec![NEWER], ..Plan::default() } });
-    }
+    let sources: Vec<_> = inspect(pond()).expect("it is intact").sources.into_iter().map(plan_of).collect();
     let next = cursor().batch + seconds(1);
-    let plan = BatchPlan { first: next, last: next, sources, chain: 0 };
+    let plan = BatchPlan { first: next, last: next, sources, ..BatchPlan::default() };
     let plan = LogEntry::Plan(BatchPlan { chain: plan.chain_from(cursor().plans), ..plan });
     append(plan.kind(), &plan.encode());
 }
@@ -152,7 +149,6 @@ tests! {
     a_plan_of_a_queue_is_refused: refuses(|| append_plan("queue"));
     a_plan_of_partitions_is_refused: refuses(|| append_plan("log"));
     a_plan_of_a_receiver_is_refused: refuses(|| append_plan("receiver"));
-    the_rules_of_a_plan_are_refused: refuses(|| append_plan("/rules"));
     a_block_is_refused: refuses(|| append_block(&[NEWER, 3, 1, 0, 0, 0, 32]));
     a_codec_of_a_block_is_refused: refuses(|| append_block(&[2, NEWER, 1, 0, 0, 0, 32]));
     a_part_of_a_record_is_refused: refuses(|| append_block(&[2, 3, 1, 0, 0, 0, 128]));

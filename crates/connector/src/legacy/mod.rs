@@ -6,9 +6,11 @@
 //!
 //! Only decoders of stored data import this module. Other code reads the fields, and knows no release.
 
+mod batches;
 mod files;
 mod operators;
 mod planner;
+pub(crate) mod plans;
 mod python;
 mod records;
 mod shuffles;
@@ -17,12 +19,14 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, LazyLock, PoisonError, RwLock};
 
 pub use planner::{Places, Planner, Release};
+pub use plans::EarlierPlan;
 
 /// How one batch differs from a batch that this release plans. The default is no difference.
 #[derive(Debug, Default, PartialEq, Eq)]
 pub struct Legacy {
     /// An earlier release has committed the batch, so no check that it lacked may fail a record.
     pub is_committed: bool,
+    pub batches: batches::Batches,
     pub files: files::Files,
     pub operators: operators::Operators,
     pub python: python::Python,
@@ -35,6 +39,7 @@ impl Legacy {
     pub fn of(planner: &Planner, is_committed: bool) -> Legacy {
         Legacy {
             is_committed,
+            batches: batches::Batches::of(planner),
             files: files::Files::of(planner),
             operators: operators::Operators::of(planner),
             python: python::Python::of(planner),

@@ -3,8 +3,12 @@
 use super::short_plan::ShortPlan;
 use crate::bytes::{Reader, Writer};
 use crate::error::Result;
+use crate::legacy::{self, EarlierPlan};
 use crate::plan::{BlockId, PartitionPosition, Plan};
 use crate::time::BatchTime;
+
+const PLAN: u8 = 6;
+const SHORT_PLAN: u8 = 7;
 
 /// One entry of the log.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -35,7 +39,7 @@ pub struct Block {
 }
 
 /// The input of a batch, or of a series of batches of which only the first has input.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct BatchPlan {
     /// The batch that holds the input.
     pub first: BatchTime,
@@ -43,8 +47,19 @@ pub struct BatchPlan {
     pub last: BatchTime,
     /// The input from each source, including sources without any.
     pub sources: Vec<SourcePlan>,
+    /// Each table that is joined by time, with the moment in ms up to which it is complete after the batch.
+    pub tables: Vec<(String, u64)>,
+    /// For how long the sources were watched, unless that is one interval. It is 0 for a batch that only takes backlogs.
+    pub elapsed_ms: Option<u64>,
+    /// In how much time the input has arrived, if that raises the limit of dead letters.
+    pub span_ms: Option<u64>,
+    /// How far batch time was ahead of the clock, if that is notable.
+    pub lead_ms: Option<u64>,
     /// The hash of this plan and all plans before it.
     pub chain: u64,
+    /// Set by the decoder if an earlier release has made the plan.
+    #[doc(hidden)]
+    pub earlier: Option<Box<EarlierPlan>>,
 }
 
 /// The input that a batch takes from one source.
@@ -68,7 +83,7 @@ impl BatchPlan {
     /// use millpond_connector::BatchTime;
     /// use millpond_connector::log::{BatchPlan, LogEntry};
     /// let time = BatchTime::from_ms(1000);
-    /// let mut plan = BatchPlan { first: time, last: time, sources: Vec::new(), chain: 0 };
+    /// let mut plan = BatchPlan { first: time, last: time, ..BatchPlan::default() };
     /// plan.chain = plan.chain_from(7);
     /// assert_eq!(plan.records(), 0);
     /// println!("{} with the chain hash {}", LogEntry::Plan(plan.clone()).name(), plan.chain);
@@ -80,10 +95,19 @@ impl BatchPlan {
         xxhash_rust::xxh3::xxh3_64(out.as_bytes())
     }
 
+    /// Returns the list of sources as the plan's layout has it.
+    pub(super) fn stored_sources(&self) -> impl Iterator<Item = &SourcePlan> {
+        self.sources.iter().chain(self.earlier.iter().flat_map(|earlier| &earlier.false_source))
+    }
+
+    pub(super) fn stored_sources_mut(&mut self) -> impl Iterator<Item = &mut SourcePlan> {
+        self.sources.iter_mut().chain(self.earlier.iter_mut().flat_map(|earlier| &mut earlier.false_source))
+    }
+
     fn write_body(&self, out: &mut Writer) {
         out.u64(self.first.as_ms());
         out.u64(self.last.as_ms());
-        out.list(&self.sources, |out, source| {
+        out.list(&Vec::from_iter(self.stored_sources()), |out, source| {
             out.text(&source.source);
             out.u64(source.plan.records);
             out.bytes(&source.plan.read);
@@ -91,10 +115,20 @@ impl BatchPlan {
             out.list(&source.plan.positions, write_position);
             out.list(source.plan.watermark_ms.as_slice(), |out, ms| out.u64(*ms));
         });
+        if self.earlier.is_none() {
+            out.list(&self.tables, |out, (table, ms)| {
+                out.text(table);
+                out.u64(*ms);
+            });
+            for ms in [self.elapsed_ms, self.span_ms, self.lead_ms] {
+                out.list(ms.as_slice(), |out, ms| out.u64(*ms));
+            }
+        }
     }
 
-    fn read(bytes: &mut Reader<'_>) -> Result<BatchPlan> {
-        Ok(BatchPlan {
+    /// Reads the plan in an entry of this kind.
+    fn read(bytes: &mut Reader<'_>, kind: u8) -> Result<BatchPlan> {
+        let plan = BatchPlan {
             first: BatchTime::from_ms(bytes.u64()?),
             last: BatchTime::from_ms(bytes.u64()?),
             sources: bytes.list(|bytes| {
@@ -109,7 +143,18 @@ impl BatchPlan {
                     },
                 })
             })?,
+            ..BatchPlan::default()
+        };
+        if kind < PLAN {
+            return legacy::plans::translate(BatchPlan { chain: bytes.u64()?, ..plan });
+        }
+        Ok(BatchPlan {
+            tables: bytes.list(|bytes| Ok((bytes.text()?, bytes.u64()?)))?,
+            elapsed_ms: bytes.optional(Reader::u64)?,
+            span_ms: bytes.optional(Reader::u64)?,
+            lead_ms: bytes.optional(Reader::u64)?,
             chain: bytes.u64()?,
+            ..plan
         })
     }
 }
@@ -152,10 +197,12 @@ impl LogEntry {
     pub fn kind(&self) -> u8 {
         match self {
             LogEntry::Block(_) => 1,
-            LogEntry::Plan(_) => 2,
+            LogEntry::Plan(plan) if plan.earlier.is_some() => legacy::plans::PLAN,
+            LogEntry::Plan(_) => PLAN,
             LogEntry::Run(_) => 3,
             LogEntry::SinkIntroduced(_) => 4,
-            LogEntry::ShortPlan(_) => 5,
+            LogEntry::ShortPlan(short) if short.plan.earlier.is_some() => legacy::plans::SHORT_PLAN,
+            LogEntry::ShortPlan(_) => SHORT_PLAN,
         }
     }
 
@@ -206,13 +253,13 @@ impl LogEntry {
                 position: bytes.bytes()?.to_vec(),
                 payload: bytes.rest().to_vec(),
             }),
-            2 => LogEntry::Plan(BatchPlan::read(&mut bytes)?),
+            PLAN | legacy::plans::PLAN => LogEntry::Plan(BatchPlan::read(&mut bytes, kind)?),
             3 => LogEntry::Run(bytes.fixed()?),
             4 => LogEntry::SinkIntroduced(bytes.text()?),
-            5 => LogEntry::ShortPlan(ShortPlan {
+            SHORT_PLAN | legacy::plans::SHORT_PLAN => LogEntry::ShortPlan(ShortPlan {
                 whole: BlockId(bytes.fixed()?),
                 indexes: bytes.list(|bytes| bytes.list(Reader::u32))?,
-                plan: BatchPlan::read(&mut bytes)?,
+                plan: BatchPlan::read(&mut bytes, kind)?,
             }),
             _ => return Err(bytes.unknown("kind", kind)),
         };
@@ -237,7 +284,9 @@ mod tests {
             first: BatchTime::from_ms(1000),
             last: BatchTime::from_ms(3000),
             sources: vec![SourcePlan { source: "s".into(), plan }],
+            span_ms: Some(2000),
             chain: 77,
+            ..BatchPlan::default()
         };
         vec![
             LogEntry::Block(Block { source: "s".into(), records: 2, position: vec![5], payload: vec![0; 100] }),
@@ -264,9 +313,9 @@ mod tests {
         assert_ne!(plan.chain_from(1), with);
         let mut two = Writer::new();
         two.list(&[500, 500], |out, ms| out.u64(*ms));
-        // The list of watermarks precedes the chain.
-        let head = &bytes[..bytes.len() - 8 - 12];
-        let error = LogEntry::decode(2, &[head, two.as_bytes(), &[0; 8]].concat()).unwrap_err();
+        // The list of watermarks precedes the tables, the three times and the chain.
+        let head = &bytes[..bytes.len() - 8 - 24 - 12];
+        let error = LogEntry::decode(PLAN, &[head, two.as_bytes(), &[0; 24]].concat()).unwrap_err();
         assert!(error.to_string().contains("2 elements, expected at most one"), "{error}");
     }
 

@@ -52,7 +52,7 @@ impl WholePlan {
     /// Creates a reference to the complete plan at `at`.
     pub fn new(at: BlockId, plan: &BatchPlan) -> Self {
         let positions = |source: &super::SourcePlan| (source.source.clone(), source.plan.positions.clone());
-        let sources = plan.sources.iter().map(positions).collect();
+        let sources = plan.stored_sources().map(positions).collect();
         WholePlan { at, sources, newest: None, repeated: 0 }
     }
 
@@ -70,7 +70,7 @@ impl WholePlan {
     ///     plan: Plan { positions: (0..20).map(position).collect(), ..Plan::default() },
     /// };
     /// let time = BatchTime::from_ms(1000);
-    /// let plan = BatchPlan { first: time, last: time, sources: vec![source], chain: 0 };
+    /// let plan = BatchPlan { first: time, last: time, sources: vec![source], ..BatchPlan::default() };
     /// let mut whole = WholePlan::new(BlockId([1; 16]), &plan);
     /// let short = whole.shorten(&plan).expect("no position has changed");
     /// assert_eq!(whole.complete(short)?, plan);
@@ -80,9 +80,9 @@ impl WholePlan {
         let mut short = ShortPlan {
             whole: self.at,
             indexes: Vec::with_capacity(plan.sources.len()),
-            plan: BatchPlan { sources: Vec::with_capacity(plan.sources.len()), ..*plan },
+            plan: BatchPlan { sources: Vec::new(), tables: plan.tables.clone(), earlier: None, ..*plan },
         };
-        if plan.sources.len() != self.sources.len() {
+        if plan.earlier.is_some() || plan.sources.len() != self.sources.len() {
             return None;
         }
         let (mut changed, mut all) = (0, 0);
@@ -119,10 +119,13 @@ impl WholePlan {
             let what = format!("the plan of batch {last} does not match the earlier plan in the log that it refers to");
             Error::new(ErrorKind::Restore, what)
         };
-        if whole != self.at || plan.sources.len() != self.sources.len() || indexes.len() != self.sources.len() {
+        if whole != self.at
+            || plan.stored_sources().count() != self.sources.len()
+            || indexes.len() != self.sources.len()
+        {
             return Err(broken());
         }
-        for ((source, indexes), (_, before)) in plan.sources.iter_mut().zip(indexes).zip(&self.sources) {
+        for ((source, indexes), (_, before)) in plan.stored_sources_mut().zip(indexes).zip(&self.sources) {
             let differ = std::mem::replace(&mut source.plan.positions, before.clone());
             if differ.len() != indexes.len() {
                 return Err(broken());
@@ -134,6 +137,7 @@ impl WholePlan {
                 }
             }
         }
+        crate::legacy::plans::fill(&mut plan);
         Ok(plan)
     }
 }
@@ -162,7 +166,12 @@ mod tests {
             },
         };
         let (first, last) = (BatchTime::from_ms(1000), BatchTime::from_ms(2000));
-        let mut plan = BatchPlan { first, last, sources: vec![source("many", partitions), source("one", 1)], chain: 0 };
+        let mut plan = BatchPlan {
+            first,
+            last,
+            sources: vec![source("many", partitions), source("one", 1)],
+            ..BatchPlan::default()
+        };
         plan.chain = plan.chain_from(7);
         plan
     }

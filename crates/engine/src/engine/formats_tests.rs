@@ -5,18 +5,14 @@
 mod page;
 
 use self::page::check;
-use super::base::manifest::{Manifest, SinkState, SourceState};
-use super::base::plan_rules;
+use super::base::manifest::{Additions, Manifest, SinkState, SourceState};
 use super::stored::record::TaskRecord;
 use crate::stream::Fingerprint;
 use millpond_connector::BatchTime;
-use millpond_connector::doubt::{Doubt, Edition};
-use millpond_connector::log::{BatchPlan, LogEntry};
-use millpond_connector::rules::Rules;
 use millpond_connector::source::{BlockId, PartitionPosition};
 
 const MANIFEST: &str = "\
-03 00 00 00                                      # version
+04 00 00 00                                      # version
 03 00 00 00 61 70 70                             # application
 01 01 01 01 01 01 01 01 01 01 01 01 01 01 01 01  # deployment
 b8 0b 00 00 00 00 00 00                          # batch
@@ -44,7 +40,13 @@ f4 01 00 00 00 00 00 00                          # interval
 00 00 00 00 00                                   # has none yet
 01 00 00 00                                      # one accumulator
 05 00 00 00 62 6c 61 6e 6b                       # its name
-fe ff ff ff ff ff ff ff                          # its value, -2";
+fe ff ff ff ff ff ff ff                          # its value, -2
+01 00 00 00 02 00 00 00 7b 7d                    # routes
+01 00 00 00                                      # additions
+01 00 00 00 03 00 00 00 6f 75 74                 # of one part
+ac 0d 00 00 00 00 00 00                          # the last batch of their replay
+01 00 00 00 04                                   # parser
+01 00 00 00 00                                   # no older rows";
 
 #[test]
 fn the_bytes_are_those_of_the_page() {
@@ -72,6 +74,10 @@ fn the_bytes_are_those_of_the_page() {
             SourceState { name: "b".into(), positions: None },
         ],
         accumulators: [("blank".into(), -2)].into(),
+        routes: Some(b"{}".into()),
+        additions: Some(Additions { names: vec!["out".into()], replayed: BatchTime::from_ms(3500) }),
+        parser: Some(4),
+        has_older_rows: Some(false),
     };
     check("the engine's section", &manifest.encode(), MANIFEST);
     let before = manifest.encode();
@@ -79,37 +85,8 @@ fn the_bytes_are_those_of_the_page() {
     assert!(before.into_iter().zip(manifest.encode()).filter(|(was, is)| was != is).eq([(1, 5)]));
 }
 
-const RULES: &str = "\
-06 00 00 00 2f 72 75 6c 65 73                    # the name /rules
-00 00 00 00 00 00 00 00                          # no records
-02 00 00 00 03 02                                # the third rules, with edition 2
-00 00 00 00 00 00 00 00 00 00 00 00              # no blocks, positions or watermark";
-
-fn plan_with(rules: Rules, edition: &Edition) -> BatchPlan {
-    let time = BatchTime::from_ms(1000);
-    BatchPlan { first: time, last: time, sources: Vec::from_iter(plan_rules::entry(rules, edition)), chain: 0 }
-}
-
-#[test]
-fn a_plan_has_the_rules_of_the_oldest_member_and_the_edition_once_all_know_it() {
-    let edition = Edition { number: 2, allowed: vec![(Doubt::UNESCAPED_TEXT, "out".into())] };
-    let plan = |oldest| plan_with(plan_rules::shared_with(oldest), &edition);
-    assert!(plan(0).sources.is_empty());
-    assert_eq!(plan(2).sources[0].plan.read, [2]);
-    assert_eq!(plan(3).sources[0].plan.read, b"\x03\x02\xffunescaped_text\xffout");
-    assert_eq!(plan_rules::of(&plan(2)).ok(), Some((Rules::Second, Edition::default())));
-    assert_eq!(plan_rules::of(&plan(200)).ok(), Some((Rules::NEWEST, edition)));
-}
-
-#[test]
-fn a_new_plan_has_the_newest_rules_as_documented() {
-    let plan = plan_with(Rules::NEWEST, &Edition { number: 2, ..Edition::default() });
-    let bytes = LogEntry::Plan(plan).encode();
-    check("the rules of a plan", &bytes[20..bytes.len() - 8], RULES);
-}
-
 const TASK_RECORD: &str = "\
-02 00 00 00                                      # version
+05 00 00 00                                      # version
 01 01 01 01 01 01 01 01 01 01 01 01 01 01 01 01  # deployment
 02 02 02 02 02 02 02 02 02 02 02 02 02 02 02 02  # run
 03 00 00 00 00 00 00 00                          # epoch
@@ -117,6 +94,7 @@ e8 03 00 00 00 00 00 00                          # committed
 00 00 00 00 00 00 00 00                          # no digest
 01 00 00 00                                      # one checkpoint
 01 00 00 00 61                                   # its name
+00 00 00 00                                      # no successor
 ";
 
 #[test]

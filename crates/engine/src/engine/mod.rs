@@ -9,6 +9,8 @@
 //! - `parts` has the owners of the driver's data, and their threads
 //! - `stored` is what outlives a process
 //! - `base` has the settings, and the decisions about batches
+//!
+//! `legacy` translates what earlier releases have stored. Only decoders and `open` import it.
 
 pub(crate) mod base;
 mod cluster;
@@ -16,6 +18,7 @@ mod context;
 mod driver;
 #[cfg(test)]
 mod formats_tests;
+pub(crate) mod legacy;
 mod parts;
 pub(crate) mod stored;
 mod task;

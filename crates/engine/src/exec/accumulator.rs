@@ -92,7 +92,7 @@ impl Accumulator {
     }
 
     /// Stops the pipeline if something was added outside of a batch.
-    pub(crate) fn doubt_strays(&self) -> Result<()> {
+    pub(crate) fn check_strays(&self) -> Result<()> {
         if !self.shared.has_strays.swap(false, Ordering::Relaxed) {
             return Ok(());
         }

@@ -8,7 +8,6 @@ use super::Watch;
 use super::waits::Waits;
 use millpond_connector::Inherited;
 use millpond_connector::doubt::{Doubts, RaisedDoubt};
-use millpond_connector::rules::Rules;
 
 /// The reports of all tasks since the last call of [`TaskReports::take`].
 #[derive(Debug, Default)]
@@ -33,16 +32,12 @@ pub(crate) struct Reported {
     pub(crate) second_attempts: u64,
     /// Zero unless the tasks of a cluster share the threads.
     pub(crate) waits: Waits,
-    /// The rules of the batch. `None` between batches.
-    rules: Option<Rules>,
     /// A search computes the batch, and expects it to fail.
     trial: Option<Trial>,
     /// The operators whose keys no error shows.
     hidden: Arc<[Arc<str>]>,
-    /// The first change that was passed to [`Rules::cannot_keep`].
-    pub(crate) not_kept: Option<&'static str>,
     pub(crate) raised: Vec<RaisedDoubt>,
-    /// Takes the doubts of the tasks.
+    /// Counts the incidents of the tasks.
     doubts: Doubts,
 }
 
@@ -103,24 +98,17 @@ impl TaskReports {
         self.lock().hidden.contains(operator)
     }
 
-    /// Sets the rules and the doubts of all tasks until the next call of [`take`](Self::take).
-    pub(crate) fn begin(&self, rules: Rules, doubts: Doubts) {
-        let mut reported = self.lock();
-        (reported.rules, reported.doubts) = (Some(rules), doubts);
+    /// Sets what counts the incidents of all tasks until the next call of [`take`](Self::take).
+    pub(crate) fn count_with(&self, doubts: Doubts) {
+        self.lock().doubts = doubts;
+    }
+
+    pub(crate) fn begin(&self, _: millpond_connector::rules::Rules, doubts: Doubts) {
+        self.count_with(doubts);
     }
 
     pub(crate) fn doubts(&self) -> Doubts {
         self.lock().doubts.clone()
-    }
-
-    pub(super) fn rules(&self) -> Rules {
-        self.lock().rules.unwrap_or(Rules::NEWEST)
-    }
-
-    pub(crate) fn not_kept(&self, change: Option<&'static str>) {
-        if let Some(change) = change {
-            self.lock().not_kept.get_or_insert(change);
-        }
     }
 
     pub(crate) fn take(&self) -> Reported {

@@ -76,12 +76,8 @@ pub(super) fn try_task(
         let mut task = Task::new(batch, partition).with_claim(claim.cloned()).with_reports(reports);
         task.trace = (std::mem::take(&mut is_at_fault) && attempt == max_attempts).then(Default::default);
         let trace = task.trace.clone();
-        let (outcome, not_kept) = reports.rules().apply(|| task.attempt(|task| stage.run(task)));
-        let Failed { error, has_left_half } = match outcome {
-            Ok(true) => {
-                reports.not_kept(not_kept);
-                return Outcome::Won;
-            }
+        let Failed { error, has_left_half } = match task.attempt(|task| stage.run(task)) {
+            Ok(true) => return Outcome::Won,
             Ok(false) => return Outcome::Lost,
             Err(failed) => failed,
         };

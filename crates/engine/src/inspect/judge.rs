@@ -9,10 +9,7 @@ use super::checkpoints::Checkpoints;
 use super::log::FoundLog;
 use super::positions::{self, hex};
 use super::report::{Committed, CommittedFrom, InspectedOperator, InspectedSink, InspectedSource, Inspection, Process};
-use crate::engine::base::additions;
 use crate::engine::base::manifest::{Manifest, SinkState};
-use crate::engine::base::plan_rules;
-use crate::engine::base::routes;
 use crate::engine::base::rules::Stored;
 use crate::engine::stored::status_file::Noted;
 use millpond_connector::error::Result;
@@ -137,9 +134,7 @@ fn sinks(
         let explained = connectors.iter().find_map(|connector| connector.sink(&description, &sink.remembered));
         explained.unwrap_or(description)
     };
-    let of_manifest =
-        manifest.sinks.iter().zip(cursors).filter(|(sink, _)| ![routes::NAME, additions::NAME].contains(&&*sink.name));
-    let of_manifest = of_manifest.map(|(sink, cursor)| InspectedSink {
+    let of_manifest = manifest.sinks.iter().zip(cursors).map(|(sink, cursor)| InspectedSink {
         name: sink.name.clone(),
         description: explained(sink),
         committed: match cursor {
@@ -167,7 +162,6 @@ fn sources(connectors: &[&dyn Inspect], manifest: &Manifest, plans: &[BatchPlan]
             names.push(&source.source);
         }
     }
-    names.retain(|name| *name != plan_rules::NAME);
     let source = |name: &str| {
         let description = manifest.fingerprint.0.get(name).cloned().unwrap_or_default();
         let at_snapshot: &[PartitionPosition] = manifest.positions_of(name).map_or(&[], Vec::as_slice);

@@ -1,4 +1,4 @@
-//! Tells a language binding by which rules its directory parses input.
+//! Tells a language binding which parser its directory has.
 
 use millpond_connector::Result;
 
@@ -13,8 +13,7 @@ impl Graph<'_> {
         self.with_parts(|parts| parts.shared_by_sinks.get())
     }
 
-    /// Makes checkpoints record the rules by which the directory's keys were made of its input. Before the first batch of each start,
-    /// `settle` gets their number, and whether it is certain that no other rules have made keys.
+    /// Calls `settle` before the first batch of each start, with the number of the parser that has made the keys of the directory.
     #[doc(hidden)]
     pub fn on_input_rules(&self, settle: OnInputRules) {
         self.with_parts(|parts| parts.on_input_rules = Some(settle));

@@ -70,7 +70,7 @@ pub(crate) struct JoinedKeys {
 
 impl JoinedKeys {
     /// Stops the pipeline if each side has keys of one type, and they differ, so that no record could find its partner.
-    pub(crate) fn doubt(&self) -> Result<()> {
+    pub(crate) fn check(&self) -> Result<()> {
         if self.is_decided.load(Ordering::Relaxed) {
             return Ok(());
         }

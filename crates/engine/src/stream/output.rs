@@ -112,6 +112,9 @@ impl Stage for SinkStage {
         let (mut records, mut spilled) = (empty(), Vec::new());
         self.rdd.op.compute_any(task.partition, task, &mut |count, chunk| {
             task.enter_with(&self.label, count);
+            if self.target.is_unused {
+                return Ok(());
+            }
             if records.bytes() > self.target.piece_bytes {
                 spilled.push(Spilled::new(std::mem::replace(&mut records, empty()), &self.storage)?);
             }

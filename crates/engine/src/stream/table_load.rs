@@ -14,8 +14,6 @@ const PLANS_LIMIT: usize = 1024;
 /// When joins wait until their table is loaded.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Waiting {
-    /// Unless `align_sources` orders rows and records by time.
-    UnlessAligned,
     Always,
     Never,
 }

@@ -20,6 +20,8 @@ pub(crate) struct OutputTarget {
     send: Option<HandRecords>,
     /// A task keeps about this much of its output in memory, and the rest on disk.
     pub(super) piece_bytes: usize,
+    /// Not even the digest is needed, so records are not encoded.
+    pub(super) is_unused: bool,
 }
 
 /// The output of a task, which is handed over if the task succeeds (hard case H9).
@@ -89,7 +91,11 @@ impl OutputTarget {
     }
 
     pub(crate) fn in_pieces(send: Option<HandRecords>, piece_bytes: usize) -> Arc<Self> {
-        Arc::new(OutputTarget { order: Mutex::default(), send, piece_bytes })
+        Arc::new(OutputTarget { order: Mutex::default(), send, piece_bytes, is_unused: false })
+    }
+
+    pub(crate) fn unused() -> Arc<Self> {
+        Arc::new(OutputTarget { order: Mutex::default(), send: None, piece_bytes: usize::MAX, is_unused: true })
     }
 
     pub(super) fn is_written(&self) -> bool {

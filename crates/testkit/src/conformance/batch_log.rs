@@ -220,13 +220,13 @@ fn samples() -> Vec<LogEntry> {
     };
     let (first, last) = (BatchTime::from_ms(1000), BatchTime::from_ms(4000));
     let sources = vec![SourcePlan { source: "lines".into(), plan }];
-    let short = BatchPlan { first, last, sources: sources.clone(), chain: 98 };
+    let short = BatchPlan { first, last, sources: sources.clone(), chain: 98, ..BatchPlan::default() };
     vec![
         LogEntry::Run([5; 16]),
         block(1, 0),
         block(2, 3 << 20),
-        LogEntry::Plan(BatchPlan { first, last, sources, chain: 99 }),
-        LogEntry::Plan(BatchPlan { first: last, last, sources: Vec::new(), chain: 100 }),
+        LogEntry::Plan(BatchPlan { first, last, sources, chain: 99, ..BatchPlan::default() }),
+        LogEntry::Plan(BatchPlan { first: last, last, sources: Vec::new(), chain: 100, ..BatchPlan::default() }),
         LogEntry::ShortPlan(ShortPlan { whole: BlockId([3; 16]), indexes: vec![vec![5]], plan: short }),
         LogEntry::SinkIntroduced("counts-out".into()),
         block(3, 1),

@@ -354,7 +354,7 @@ impl<H: SourceHarness> World<H> {
 
     fn log_plan(&self, request: &PlanRequest, plan: &Plan) {
         let sources = vec![SourcePlan { source: "source".into(), plan: plan.clone() }];
-        let plan = BatchPlan { first: request.time, last: request.time, sources, chain: 0 };
+        let plan = BatchPlan { first: request.time, last: request.time, sources, ..BatchPlan::default() };
         self.log.append(&LogEntry::Plan(plan)).expect("append to the in-memory log");
     }
 

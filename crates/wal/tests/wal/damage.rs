@@ -26,14 +26,16 @@ fn n3_garbage_behind_the_last_frame_hides_nothing() {
 }
 
 #[test]
-fn n3_a_segment_cut_inside_its_last_frame_loses_that_one_only() {
+fn n3_a_segment_cut_inside_its_last_frame_is_refused_unless_that_frame_is_given_up() {
     for missing in [1, 50, 104, 120, 135] {
         let fs = FaultFileSystem::new();
         let positions = ten_frames(&fs);
         cut(&fs, &segment_path(1), positions[9].offset + 136 - missing);
-        let (log, seen) = open(&fs).unwrap();
-        assert_eq!(payloads(&seen), expected(9), "{missing} bytes missing");
-        assert_eq!(log.end(), positions[9]);
+        let error = open_error(&fs).to_string();
+        assert!(error.contains("cut short") && error.contains("truncate_corrupt_log()"), "{error}");
+        let keep = LogOptions { on_corruption: OnCorruption::KeepBefore, ..small() };
+        drop(open_on(Arc::new(fs.clone()), Path::new(DIRECTORY), keep).unwrap());
+        assert_eq!(payloads(&open(&fs).unwrap().1), expected(9), "{missing} bytes missing");
     }
 }
 
@@ -89,7 +91,7 @@ fn a_damaged_marker_proves_nothing() {
 }
 
 #[test]
-fn doubt_unnoted_log_end() {
+fn a_failure_to_note_the_end_is_counted_and_fails_no_append() {
     let (fs, doubts) = (FaultFileSystem::new(), Doubts::default());
     let (log, _) = doubts.run(|| Ok(open(&fs).unwrap())).unwrap();
     log.append(1, b"noted").unwrap();

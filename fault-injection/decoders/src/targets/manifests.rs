@@ -3,7 +3,7 @@
 use millpond_state::{Manifest as StateManifest, OperatorRecord, Schema, SnapshotFile, decode_table, encode_table};
 
 use crate::check::{comes_back, sealed, stable, watched};
-use crate::engine::base::manifest::{Manifest, SinkState, SourceState};
+use crate::engine::base::manifest::{Additions, Manifest, PARSER, SinkState, SourceState};
 use crate::fields::Fields;
 use crate::stream::Fingerprint;
 
@@ -107,6 +107,10 @@ pub(super) fn engine(input: &[u8]) {
             positions: fields.option(|fields| fields.list(Fields::position)),
         }),
         accumulators: fields.list(|fields| (fields.text(), fields.u64() as i64)).into_iter().collect(),
+        routes: fields.option(Fields::bytes),
+        additions: fields.option(|fields| Additions { names: fields.list(Fields::text), replayed: fields.time() }),
+        parser: fields.option(|fields| fields.u8() % PARSER + 1),
+        has_older_rows: fields.option(|fields| fields.u8() & 1 == 1),
     };
     comes_back(&manifest, Manifest::decode, Manifest::encode);
 }

@@ -130,6 +130,8 @@ pub(crate) struct Machine {
     pub(crate) is_held: bool,
     /// The batches up to this one share no commit, so that it shows which of them a sink refuses.
     pub(crate) singly_until: BatchTime,
+    /// A full checkpoint must cover this batch as soon as it is computed.
+    pub(crate) owes_full: BatchTime,
     /// The answers of the batch that was computed last are not durable yet.
     logs_answers: bool,
     /// A graceful stop does not end before [`Event::CallsEnded`].
@@ -178,6 +180,7 @@ impl Machine {
             capacity: u64::MAX,
             is_held: false,
             singly_until: BatchTime::default(),
+            owes_full: BatchTime::default(),
             logs_answers: false,
             awaits_calls: false,
         }
@@ -417,7 +420,7 @@ impl Machine {
         }
 
         let last = self.compute_now().is_none() && self.nothing_left();
-        let full = last || self.is_checkpoint_due(batch);
+        let full = last || self.is_checkpoint_due(batch) || self.full < self.owes_full && self.owes_full <= batch;
         let is_drained = self.phase == (Phase::Draining { drained: true });
         // The last checkpoint of a stop would have to wait for this one.
         let is_next_to_last = is_drained && self.plans_with_records_after(batch) == 1;

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use crate::engine::legacy;
 use crate::stream::Fingerprint;
 use millpond_connector::bytes::{Reader, Writer};
 use millpond_connector::error::Result;
@@ -9,8 +10,9 @@ use millpond_connector::log::{BatchPlan, read_position, write_position};
 use millpond_connector::source::{BlockId, PartitionPosition};
 use millpond_connector::time::BatchTime;
 
-/// Version 1 had no accumulators, version 2 no absent sinks.
-const VERSION: u32 = 3;
+const VERSION: u32 = 4;
+/// The [parser](Manifest::parser) of a new directory.
+pub(crate) const PARSER: u8 = 4;
 /// Number of runs to keep. At most this many consecutive starts may die before their first commit.
 const MAX_RUNS: usize = 1000;
 
@@ -36,6 +38,23 @@ pub(crate) struct Manifest {
     pub(crate) sources: Vec<SourceState>,
     /// Values of all accumulators after S, by name, including those that the program no longer has.
     pub(crate) accumulators: BTreeMap<String, i64>,
+    /// The routes of a cluster task, as JSON.
+    pub(crate) routes: Option<Vec<u8>>,
+    pub(crate) additions: Option<Additions>,
+    /// The number of the parser with which Python makes values of JSON. It stays, because keys in state and sinks are made of these.
+    /// `None` in the checkpoint of an earlier release, until the directory is opened.
+    pub(crate) parser: Option<u8>,
+    /// Sinks may have rows in the forms of an earlier release. `None` like `parser`.
+    pub(crate) has_older_rows: Option<bool>,
+}
+
+/// The parts that a program has added while committed batches had to be replayed. That replay can fail, so they count only once a
+/// later batch is committed. Until then, the former program can come back.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) struct Additions {
+    pub(crate) names: Vec<String>,
+    /// The last batch of the replay.
+    pub(crate) replayed: BatchTime,
 }
 
 /// Stored information about a sink.
@@ -48,7 +67,7 @@ pub(crate) struct SinkState {
     pub(crate) introduced: bool,
     /// The program currently lacks this sink. If it returns, its cursor may be old.
     pub(crate) absent: bool,
-    /// The digest may differ from the committed one, because a replay could not keep the rules of an older release.
+    /// The digest may differ from the committed one, because it lacks the output of batches that an earlier release has planned.
     pub(crate) may_differ: bool,
     /// Data in the sink's own format.
     pub(crate) remembered: Vec<u8>,
@@ -94,6 +113,13 @@ impl Manifest {
             out.text(name);
             out.u64(**value as u64);
         });
+        out.list(self.routes.as_slice(), |out, routes| out.bytes(routes));
+        out.list(self.additions.as_slice(), |out, additions| {
+            out.list(&additions.names, |out, name| out.text(name));
+            out.u64(additions.replayed.as_ms());
+        });
+        out.list(self.parser.as_slice(), |out, parser| out.u8(*parser));
+        out.list(self.has_older_rows.as_slice(), |out, has| out.u8(u8::from(*has)));
         out.into_bytes()
     }
 
@@ -129,13 +155,42 @@ impl Manifest {
                 let positions = bytes.list(read_position)?;
                 Ok(SourceState { name, positions: has_positions.then_some(positions) })
             })?,
-            accumulators: match version {
-                1 => BTreeMap::new(),
-                _ => bytes.list(|bytes| Ok((bytes.text()?, bytes.u64()? as i64)))?.into_iter().collect(),
-            },
+            accumulators: BTreeMap::new(),
+            routes: None,
+            additions: None,
+            parser: None,
+            has_older_rows: None,
         };
+        let manifest = match version {
+            VERSION => Manifest {
+                accumulators: Manifest::read_accumulators(&mut bytes)?,
+                routes: bytes.optional(|bytes| Ok(bytes.bytes()?.to_vec()))?,
+                additions: bytes.optional(|bytes| {
+                    Ok(Additions { names: bytes.list(Reader::text)?, replayed: BatchTime::from_ms(bytes.u64()?) })
+                })?,
+                parser: bytes.optional(Reader::u8)?,
+                has_older_rows: bytes.optional(Reader::u8)?.map(|has| has != 0),
+                ..manifest
+            },
+            _ => legacy::manifest::complete(manifest, version, &mut bytes)?,
+        };
+        if let Some(parser) = manifest.parser.filter(|parser| !(1..=PARSER).contains(parser)) {
+            return Err(bytes.unknown("parser", parser));
+        }
         bytes.end()?;
         Ok(manifest)
+    }
+
+    pub(crate) fn read_accumulators(bytes: &mut Reader<'_>) -> Result<BTreeMap<String, i64>> {
+        Ok(bytes.list(|bytes| Ok((bytes.text()?, bytes.u64()? as i64)))?.into_iter().collect())
+    }
+
+    /// Takes the additions that do not count yet out of the fingerprint, and returns their names.
+    pub(crate) fn undo_additions(&mut self, committed: BatchTime) -> Vec<String> {
+        let open = self.additions.as_ref().filter(|additions| committed <= additions.replayed);
+        let names = open.map(|additions| additions.names.clone()).unwrap_or_default();
+        self.fingerprint.0.retain(|name, _| !names.contains(name));
+        names
     }
 
     /// Returns the positions of a source, if it has any.
@@ -190,6 +245,10 @@ mod tests {
                 SourceState { name: "b".into(), positions: None },
             ],
             accumulators: [("blank".into(), -3)].into(),
+            routes: Some(b"{}".into()),
+            additions: Some(Additions { names: vec!["a".into(), "out".into()], replayed: BatchTime::from_ms(4000) }),
+            parser: Some(2),
+            has_older_rows: Some(true),
         }
     }
 
@@ -198,13 +257,39 @@ mod tests {
         assert_eq!(Manifest::decode(&manifest().encode()).ok(), Some(manifest()));
     }
 
+    fn without_new_fields() -> Manifest {
+        Manifest { routes: None, additions: None, parser: None, has_older_rows: None, ..manifest() }
+    }
+
+    /// Decodes a manifest as another version, which lacks this many empty lists at its end.
+    fn as_version(manifest: &Manifest, version: u8, lists: usize) -> Manifest {
+        let mut bytes = manifest.encode();
+        bytes[0] = version;
+        Manifest::decode(&bytes[..bytes.len() - 4 * lists]).unwrap()
+    }
+
     #[test]
     fn a_manifest_of_version_1_has_no_accumulators() {
-        let wanted = Manifest { accumulators: BTreeMap::new(), ..manifest() };
-        let mut bytes = wanted.encode();
-        bytes[0] = 1;
-        bytes.truncate(bytes.len() - 4);
-        assert_eq!(Manifest::decode(&bytes).ok(), Some(wanted));
+        let wanted = Manifest { accumulators: BTreeMap::new(), ..without_new_fields() };
+        assert_eq!(as_version(&wanted, 1, 5), wanted);
+    }
+
+    #[test]
+    fn the_false_entries_of_version_3_become_fields() {
+        let mut stored = without_new_fields();
+        for (name, remembered) in [
+            (
+                "program/additions",
+                "a
+out",
+            ),
+            ("cluster/routes", "{}"),
+        ] {
+            let (name, remembered) = (name.into(), remembered.into());
+            stored.sinks.push(SinkState { name, digest: 4000, remembered, ..stored.sinks[0].clone() });
+        }
+        stored.accumulators.insert(String::new(), -2);
+        assert_eq!(as_version(&stored, 3, 4), Manifest { has_older_rows: None, ..manifest() });
     }
 
     #[test]
@@ -214,7 +299,7 @@ mod tests {
             assert!(Manifest::decode(&bytes[..length]).is_err(), "{length} bytes");
         }
         let mut newer = bytes;
-        newer[0] = 4;
+        newer[0] = 5;
         let message = Manifest::decode(&newer).expect_err("newer").to_string();
         assert!(message.contains("newer Millpond"), "{message}");
     }

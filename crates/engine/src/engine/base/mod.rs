@@ -2,11 +2,9 @@
 //! finds. Neither uses a clock, a file or a thread.
 
 pub(crate) mod actor;
-pub(crate) mod additions;
 pub(crate) mod aside;
 pub(crate) mod batch_clock;
 pub(crate) mod capacity;
-pub(crate) mod input_rules;
 pub(crate) mod lag;
 pub(crate) mod machine;
 pub(crate) mod manifest;
@@ -14,7 +12,6 @@ pub(crate) mod memory;
 pub(crate) mod missed;
 pub(crate) mod names;
 pub(crate) mod pace;
-pub(crate) mod plan_rules;
 pub(crate) mod plans;
 pub(crate) mod routes;
 pub(crate) mod rules;

@@ -10,7 +10,6 @@
 use std::collections::BTreeSet;
 
 use super::manifest::{Manifest, SinkState, SourceState};
-use super::plan_rules;
 use super::plans::{LogState, Plans};
 use crate::stream::Fingerprint;
 use millpond_connector::error::{Error, Result};
@@ -129,7 +128,7 @@ impl Names<'_> {
             )));
         }
         let new: Vec<&str> = self.sources.iter().copied().filter(|name| !known.contains(name)).collect();
-        known.retain(|name| !self.sources.contains(name) && !self.is_removed(name) && *name != plan_rules::NAME);
+        known.retain(|name| !self.sources.contains(name) && !self.is_removed(name));
         for name in &known {
             let blocks = log.unplanned.iter().filter(|(_, source)| source == name).count();
             if blocks > 0 {

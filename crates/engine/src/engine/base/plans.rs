@@ -2,9 +2,9 @@
 
 use std::collections::{BTreeMap, VecDeque};
 
-use super::input_rules::Traces;
 use super::machine::Planned;
 use crate::answers::{self, Answers, Pieces};
+use crate::engine::legacy::heritage::Traces;
 use millpond_connector::bytes::Reader;
 use millpond_connector::error::{Error, ErrorKind, Result};
 use millpond_connector::log::{BatchPlan, Block, LogEntry, ShortPlan, WholePlan};

@@ -7,16 +7,12 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use serde::{Deserialize, Serialize};
 
-use super::manifest::{Manifest, SinkState};
+use super::manifest::Manifest;
 use super::settings::Settings;
 use crate::stream::of_view;
 use crate::stream::{Fingerprint, GraphParts, Inbox, keys_have_moved};
 use millpond_connector::codec::Shaped;
-use millpond_connector::doubt::{Doubt, Doubts};
 use millpond_connector::error::{Error, ErrorKind, Result};
-
-/// The routes take the place of a sink that the program no longer has, so a release that does not know them keeps them.
-pub(crate) const NAME: &str = "cluster/routes";
 
 /// What follows a name in that of the shuffle that belongs to it: nothing, or the ending for an operator that adds shuffles itself.
 const ENDINGS: [&str; 9] =
@@ -29,7 +25,7 @@ pub(crate) struct Routes {
     pub(crate) shuffles: BTreeSet<String>,
     /// The first name for each later one.
     pub(crate) first_names: BTreeMap<String, String>,
-    /// The operators in which a key alone decides about its task. `None` if the release has not recorded them.
+    /// The operators in which a key alone decides about its task. `None` if the checkpoint has not recorded them.
     by_key: Option<BTreeSet<String>>,
     /// The shape of the keys of each shuffle.
     keys: BTreeMap<String, String>,
@@ -51,12 +47,12 @@ impl Routes {
         }
     }
 
-    /// Returns the routes of a checkpoint. For that of an older release, they follow from its sources.
+    /// Returns the routes of a checkpoint. If it has none, they follow from its sources.
     pub(crate) fn stored(manifest: &Manifest) -> Result<Routes> {
-        if let Some(entry) = manifest.sink(NAME) {
+        if let Some(routes) = &manifest.routes {
             let damaged =
-                |error| Error::new(ErrorKind::Restore, format!("`{NAME}` of a checkpoint is damaged: {error}"));
-            return serde_json::from_slice(&entry.remembered).map_err(damaged);
+                |error| Error::new(ErrorKind::Restore, format!("the routes of a checkpoint are damaged: {error}"));
+            return serde_json::from_slice(routes).map_err(damaged);
         }
         let parts = &manifest.fingerprint;
         let is_shuffle = |name: &&String| {
@@ -80,10 +76,8 @@ impl Routes {
         })
     }
 
-    /// Returns the entry for a manifest.
-    pub(crate) fn entry(&self) -> SinkState {
-        let remembered = serde_json::to_vec(self).expect("all keys are texts");
-        SinkState { name: NAME.into(), digest: 0, introduced: false, absent: true, may_differ: false, remembered }
+    pub(crate) fn encode(&self) -> Vec<u8> {
+        serde_json::to_vec(self).expect("all keys are texts")
     }
 
     pub(crate) fn first_name<'a>(&'a self, shuffle: &'a str) -> &'a str {
@@ -171,15 +165,7 @@ impl Routes {
             let was_shuffled = was.values().flatten().any(Option::is_some);
             let was_by_key = by_key.as_ref().map_or(is_by_key && was_shuffled, |by_key| by_key.contains(*name));
             match (was_by_key, is_by_key, now.kind_of(name)) {
-                (true, true, _) => {
-                    if by_key.is_none() && was != is {
-                        let detail = format!(
-                            "the shuffles before `{name}` have changed, and the older release has not recorded whether it had per_task() before it"
-                        );
-                        Doubts::here().at(*name).note(Doubt::CHANGED_SHUFFLES, 1, detail);
-                    }
-                    false
-                }
+                (true, true, _) => false,
                 (true, false, _) | (false, true, _) => was != is,
                 // It has no keys itself, but after a shuffle the next operator can take its records for all those of a key.
                 (_, _, Some("window")) => !was_shuffled && is.values().flatten().all(Option::is_some),
@@ -194,54 +180,5 @@ impl Routes {
         };
         let operators = parts.operators.iter().filter_map(|operator| operator.name().split('/').next());
         operators.filter(is_kept).find(has_moved).map_or(Ok(()), |name| Err(keys_have_moved(name)))
-    }
-}
-
-/// Reports state whose task follows from a function of the program, which another version may have changed unseen.
-pub(crate) fn doubt_key_functions(parts: &GraphParts) {
-    let shuffles = Routes::of(parts).shuffles;
-    let operators = parts.operators.iter().filter_map(|operator| operator.name().split('/').next());
-    let is_per_task =
-        |name: &&str| parts.key_shape(name).is_some() && !parts.homes.contains_key(*name) && !shuffles.contains(*name);
-    for name in BTreeSet::from_iter(operators.filter(is_per_task)) {
-        if let Some(shuffle) = parts.fingerprint.ways_to(name, &shuffles).into_values().flatten().flatten().next() {
-            let detail = format!(
-                "another version of the program continues `{name}`, whose state stays in each task because of per_task(). If it \
-                 computes the keys of shuffle `{shuffle}` in another way, records now reach other tasks than those with their state"
-            );
-            parts.doubts.at(name).note(Doubt::CHANGED_KEY_FUNCTION, 1, detail);
-        }
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use std::time::Duration;
-
-    use super::*;
-    use crate::stream::{Graph, Replace};
-    use millpond_connector::cluster::{ClusterStorage, MemoryTasks};
-    use millpond_connector::doubt::Edition;
-    use millpond_connector::files::MemoryFiles;
-
-    fn counted_after(shuffle: &str) -> GraphParts {
-        let storage = ClusterStorage { count: 2, ..ClusterStorage::new(MemoryTasks::new(), MemoryFiles::new()) };
-        let graph = Graph::new(Replace::default(), Duration::from_secs(1), Some(&storage.of_task("app", 0)));
-        let ones = graph.source("in", millpond::source::FileSource::directory("in")).map(|line| (line, 1_u64));
-        ones.shuffle(shuffle).fold_state("counts", 0_u64, |count, one| count + one).print();
-        graph.finish().unwrap()
-    }
-
-    #[test]
-    fn doubt_changed_shuffles() {
-        let (earlier, now) = (counted_after("old"), counted_after("new"));
-        let unrecorded = Routes { by_key: None, ..Routes::of(&earlier) };
-        let outcomes = [(1, "elsewhere"), (2, "elsewhere"), (2, "counts")].map(|(number, place)| {
-            let allowed = vec![(Doubt::CHANGED_SHUFFLES, place.into())];
-            let doubts = Doubts::new(Edition { number, allowed });
-            let checked = doubts.run(|| unrecorded.check_keys(&earlier.fingerprint, &|_| None, &now));
-            checked.map(|()| doubts.raised()[0].is_allowed).map_err(|error| error.kind())
-        });
-        assert_eq!(outcomes, [Ok(false), Err(ErrorKind::Configuration), Ok(true)]);
     }
 }

@@ -258,11 +258,15 @@ mod tests {
             sinks: Vec::new(),
             sources: Vec::new(),
             accumulators: Default::default(),
+            routes: None,
+            additions: None,
+            parser: None,
+            has_older_rows: None,
         }
     }
 
     fn plans() -> Vec<BatchPlan> {
-        let plan = |ms, chain| BatchPlan { first: T(ms), last: T(ms), sources: Vec::new(), chain };
+        let plan = |ms, chain| BatchPlan { first: T(ms), last: T(ms), chain, ..BatchPlan::default() };
         vec![plan(2000, 20), plan(3000, 30)]
     }
 

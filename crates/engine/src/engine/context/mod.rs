@@ -17,12 +17,12 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use crate::engine::base::actor::Runtime;
-use crate::engine::base::input_rules::Traces;
 use crate::engine::base::memory::Memory;
 use crate::engine::base::settings::Settings;
 use crate::engine::driver::lifecycle::Lifecycle;
 use crate::engine::driver::resources::Resources;
 use crate::engine::driver::start::Opened;
+use crate::engine::legacy::heritage::Traces;
 use crate::engine::parts::mailbox::{Mailbox, Message};
 use crate::engine::parts::observe::Observer;
 use crate::engine::parts::status::{ContextState, Status};
@@ -40,13 +40,13 @@ use builder::Builder;
 use console::ConsoleSettings;
 use live_state::{Links, Queue};
 use millpond_connector::clock::SystemClock;
-use millpond_connector::cluster::{Task, TaskStorage};
+use millpond_connector::cluster::{Peers, Task, TaskStorage};
 use millpond_connector::doubt::Doubts;
 use millpond_connector::error::{Error, ErrorKind, Result};
 use millpond_connector::guard::Place;
 use millpond_connector::log::BatchLog;
 use millpond_connector::sink::{Guarantee, refuse_at_least_once};
-use millpond_connector::source::Replay;
+use millpond_connector::source::{Replay, Use};
 use millpond_connector::time::BatchTime;
 use millpond_wal::LocalBatchLog;
 use millpond_wal::Process;
@@ -132,6 +132,8 @@ impl Builder {
         settings.unsaved_limit = hooks.unsaved_limit.unwrap_or(settings.unsaved_limit);
         let (storage, predecessor) = (resources.storage.as_ref(), resources.predecessor.as_deref());
         let mut parts = described(&mut settings, &doubts, storage, Replace::of(hooks), describe)?;
+        let own = storage.map(|storage| (storage.task.application.as_str(), storage.task.count));
+        parts.shared_by_sinks.get::<Peers>().set(own.into_iter().chain(predecessor.map(|before| before.size())));
         if resources.store.is_some() {
             refusals::join_sinks(&Task::only(&settings.application), &mut parts)?;
         }
@@ -232,6 +234,9 @@ pub(crate) fn described(
     }
     let mut parts = doubts.run(|| describe(&graph).and_then(|()| graph.finish()))?;
     parts.doubts = doubts.clone();
+    if parts.accepts_change() {
+        parts.sources.iter_mut().for_each(|source| source.expect_use(Use::AcceptedChange));
+    }
     check_guarantees(&parts)?;
     if let Some(storage) = storage {
         refusals::prepare(storage, &mut parts)?;

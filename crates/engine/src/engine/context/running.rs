@@ -371,8 +371,8 @@ impl Running {
     /// Stops after all received records are processed and committed and a final checkpoint is written. Calling this
     /// again is harmless. On a listener's thread it returns immediately.
     ///
-    /// An overloaded application commits what it can in two thirds of the timeout. It leaves the rest to the next start, with the doubt
-    /// `unfinished_stop`. The program can be changed or rescaled after such a stop too.
+    /// An overloaded application commits what it can in two thirds of the timeout. It leaves the rest to the next start. The
+    /// program can be changed or rescaled after such a stop too.
     ///
     /// ```
     /// # use millpond::{Result, Running};

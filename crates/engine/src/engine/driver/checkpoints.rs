@@ -53,6 +53,10 @@ impl Driver {
             sinks: self.outputs.states().into_iter().chain(absent.sinks.iter().cloned()).collect(),
             sources: sources.chain(absent.sources.iter().cloned()).collect(),
             accumulators: self.state.totals.for_checkpoint(),
+            routes: newest.routes.clone(),
+            additions: None,
+            parser: newest.parser,
+            has_older_rows: newest.has_older_rows,
         }
     }
 

@@ -9,14 +9,13 @@ use super::search::Suspect;
 use crate::engine::base::BatchTimes;
 use crate::engine::base::machine::{Command, Event, Planned};
 use crate::engine::base::pace::Done;
-use crate::engine::base::plan_rules;
 use crate::engine::parts::inputs::PlanLimits;
 use crate::engine::parts::workers::{Compute, Computed, Job, ListenerClock};
 use crate::engine::task::role;
 use crate::stream::OutputTarget;
+use millpond_connector::Legacy;
 use millpond_connector::error::{Error, ErrorKind, Result};
 use millpond_connector::log::BatchPlan;
-use millpond_connector::rules::Rules;
 use millpond_connector::sink::{Cursor, Digest, SourcePositions};
 use millpond_connector::time::BatchTime;
 
@@ -74,18 +73,17 @@ impl Driver {
             waiting_records: self.machine.waiting_records(),
             is_stopping: self.clock.is_stopping(),
             has_break: self.turn.has_break(),
-            rules: self.resources.control.rules(),
             elapsed_ms: self.machine.elapsed_ms(time),
         };
         let mut plan = self.inputs.plan(time, until, &limits)?;
-        if limits.rules >= Rules::Third && self.inputs.notes_spans {
+        if self.inputs.notes_spans {
             let (planned_ms, now_ms) = (self.machine.planned.as_ms(), self.clock.now_ms());
             self.inputs.note_span(&mut plan, |source| {
                 let behind = self.samples.behind(source.name(), &source.status(), planned_ms, now_ms);
                 behind.iter().filter(|of| of.age_ms > 0).map(|of| now_ms.saturating_sub(of.age_ms)).min()
             });
         }
-        let plan = plan.chained(self.journal.chain, limits.rules, &self.settings.edition, self.notable_lead_ms());
+        let plan = plan.chained(self.journal.chain, self.notable_lead_ms());
         fail::fail_point!("plan-appended");
         let waits = self.reporting.on_full_disk(self.clock.now_ms());
         let logged = match self.journal.append(&plan, &self.clock.runtime, self.settings.full_disk_wait, &waits) {
@@ -114,24 +112,20 @@ impl Driver {
         let no_plan = || Error::new(ErrorKind::Restart, format!("batch {batch} has no plan"));
         let plan = self.journal.plans.get(batch).ok_or_else(no_plan)?;
         let times = BatchTimes { first: plan.first, last: plan.last, interval_ms: self.settings.interval_ms() };
-        let (rules, edition) = plan_rules::of(plan)?;
-        let doubts = &self.reporting.observer.metrics().doubts;
         let targets = if is_trial {
             self.outputs.sinks.iter().map(|_| OutputTarget::new(None)).collect()
         } else {
-            // A sink gets only what it has not committed.
-            let of_sinks = doubts.of_batch(edition.clone(), false);
-            self.outputs.targets(self.mailbox.incarnation, batch, self.positions_after(batch), &of_sinks)
+            self.outputs.targets(self.mailbox.incarnation, plan, self.positions_after(batch))
         };
         let is_fixed = self.is_fixed(batch);
-        let legacy = plan_rules::legacy(plan, is_fixed);
-        let doubts = doubts.of_batch(edition, is_fixed);
-        let ((read, raised), not_kept) = rules.apply(|| doubts.watch(|| self.inputs.read(plan)));
+        let legacy = plan.earlier.as_ref().map_or_else(|| Legacy::none().clone(), |earlier| earlier.legacy(is_fixed));
+        let doubts = self.reporting.observer.metrics().doubts.clone();
+        let (read, raised) = doubts.watch(|| self.inputs.read(plan));
         let (inputs, empty) = read?;
         let (incarnation, store) = (self.mailbox.incarnation, self.state.store()?);
-        let elapsed_ms = plan_rules::noted_ms(plan, plan_rules::ELAPSED).unwrap_or(times.interval_ms);
+        let elapsed_ms = plan.elapsed_ms.unwrap_or(times.interval_ms);
         let looks_ahead = self.rhythm.may_sleep && plan.records() == 0;
-        let is_range = times.first < times.last && rules >= Rules::Third;
+        let is_range = times.first < times.last && !legacy.batches.computes_all_missed;
         // An outcome may be logged for any batch of the range.
         let may_skip = self.rhythm.may_sleep && is_range && self.answers(batch).0.is_empty();
         Ok(Job {
@@ -143,9 +137,7 @@ impl Driver {
             looks_ahead,
             may_skip,
             is_fixed,
-            rules,
             legacy,
-            not_kept,
             doubts,
             raised,
             inputs,
@@ -202,7 +194,7 @@ impl Driver {
                 if self.ends_replay(batch) {
                     self.replayed();
                 }
-                match self.check_output(batch, &digests, reported.not_kept) {
+                match self.check_output(batch, &digests) {
                     Ok(sinks) => differing.extend(sinks),
                     Err(error) => return self.failed(None, 0, error),
                 }
@@ -249,18 +241,16 @@ impl Driver {
     }
 
     /// Compares replayed output with what the sinks have committed. Returns the sinks whose mismatch is accepted.
-    fn check_output(
-        &mut self,
-        batch: BatchTime,
-        digests: &[Digest],
-        not_kept: Option<&'static str>,
-    ) -> Result<Vec<Arc<str>>> {
-        self.outputs.computed(batch, digests, not_kept);
+    fn check_output(&mut self, batch: BatchTime, digests: &[Digest]) -> Result<Vec<Arc<str>>> {
+        let is_earlier = |plan: Option<&BatchPlan>| plan.is_some_and(|plan| plan.earlier.is_some());
+        let (plan, next) = (self.journal.plans.get(batch), self.journal.plans.after(batch).next());
+        self.outputs.computed(batch, digests, is_earlier(plan));
+        // After that checkpoint, no start needs the plans of an earlier release, and digests are compared again.
+        if is_earlier(plan) && !is_earlier(next) {
+            self.machine.owes_full = batch;
+        }
         self.check_followed(batch)?;
-        let rules = self.journal.plans.get(batch).map(plan_rules::of).transpose()?;
-        // In a cluster, the last owner may have continued a later checkpoint of the older release than this process has.
-        let may_be_older = rules.is_some_and(|(rules, _)| rules < Rules::NEWEST) || self.member.is_some();
-        let checked = self.outputs.check_digests(batch, &self.journal.checkpoint(), self.accepts(batch), may_be_older);
+        let checked = self.outputs.check_digests(batch, &self.journal.checkpoint(), self.accepts(batch));
         checked.inspect_err(|_| self.advise_to_accept())
     }
 

@@ -28,7 +28,7 @@ impl Driver {
         // Connects the sinks, so that a takeover need not.
         let starts = self.outputs.starts(&self.settings.application, &self.journal, &self.state.directory);
         peek_sinks(&self.outputs, &self.journal, Some(member), &self.settings, &starts)?;
-        self.resources.control.rules().apply(|| self.state.open(snapshot, &[])).0?;
+        self.state.open(snapshot, &[])?;
         member.follow(snapshot, self.mailbox.reporter("reads the task log"))?;
         self.start_sources(Vec::new())?;
         self.machine.follow();
@@ -51,16 +51,14 @@ impl Driver {
         self.journal.adopt_answers(&plan, &answers)?;
         let (batch, now) = (plan.last, self.clock.now());
         let left_ms = (batch.as_ms() + self.settings.interval_ms()).saturating_sub(self.clock.now_ms());
-        let digest = (digest != 0 && batch > self.machine.computed).then_some(digest);
+        let digest = (digest != 0 && batch > self.machine.computed && self.outputs.has_digest()).then_some(digest);
         self.ask_role(role::Event::Followed { batch, digest, committed, left: Duration::from_millis(left_ms), now })
     }
 
     /// Reports a computed batch to the role, which compares a follower's output with that of the owner.
     pub(super) fn check_followed(&mut self, batch: BatchTime) -> Result<()> {
-        // Its state could differ from the owner's without showing in the output yet.
-        if let Some(change) = self.outputs.sinks.iter().find_map(|sink| sink.not_kept).filter(|_| self.is_following()) {
-            let what = format!("it can follow only from a checkpoint after the batches of an older release: {change}");
-            return Err(Error::new(ErrorKind::Retry, what));
+        if self.is_following() && !self.outputs.has_digest() {
+            return Ok(());
         }
         let Some(member) = &mut self.member else { return Ok(()) };
         member.handle(role::Event::Computed { batch, digest: member.program ^ self.outputs.digest() })
@@ -109,7 +107,7 @@ impl Driver {
                 format!("the last owner has never committed to sink `{}`", new.name),
             ));
         }
-        self.outputs.check_digests(self.machine.computed, &self.journal.checkpoint(), false, true)?;
+        self.outputs.check_digests(self.machine.computed, &self.journal.checkpoint(), false)?;
         let snapshot = self.journal.manifest.batch;
         self.continue_records(snapshot);
         self.introduce_sinks(snapshot)?;

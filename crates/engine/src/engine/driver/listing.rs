@@ -8,7 +8,6 @@ use millpond_connector::time::BatchTime;
 use millpond_wal::durable::{failed, rename};
 
 use super::Driver;
-use crate::engine::base::plan_rules;
 use crate::orders::{GivenOrder, Order, RECORDS_FILE};
 
 /// Maximum length of a listed key or value.
@@ -55,16 +54,12 @@ impl Driver {
         for (plan, of) in plans.iter().flat_map(|plan| plan.sources.iter().map(move |of| (plan, of))) {
             let source = self.inputs.sources.iter_mut().find(|source| **source.name() == *of.source);
             let Some(source) = source.filter(|_| of.plan.records > 0) else { continue };
-            let list = || {
-                source.list(&of.plan, &mut |record| {
-                    let line =
-                        line_of(plan, &of.source, &record.origin, record.key.as_deref(), record.value.as_deref());
-                    if written.is_ok() {
-                        written = writeln!(file, "{line}");
-                    }
-                })
-            };
-            plan_rules::of(plan)?.0.apply(list).0?;
+            source.list(&of.plan, &mut |record| {
+                let line = line_of(plan, &of.source, &record.origin, record.key.as_deref(), record.value.as_deref());
+                if written.is_ok() {
+                    written = writeln!(file, "{line}");
+                }
+            })?;
         }
         for plan in plans {
             for (operator, id, outcome) in self.answered_calls(plan.last) {

@@ -13,6 +13,7 @@ pub(crate) mod lifecycle;
 mod listing;
 mod on_call;
 mod outside;
+mod parser;
 mod recover;
 mod replay;
 pub(crate) mod resources;

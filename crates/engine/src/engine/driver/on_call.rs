@@ -10,7 +10,6 @@ use millpond_connector::time::BatchTime;
 
 use super::Driver;
 use super::search::Suspect;
-use crate::engine::base::plan_rules;
 use crate::engine::task::probation::partitions;
 use crate::orders::{self, GivenOrder, Order};
 use crate::rdd::Skipped;
@@ -39,6 +38,8 @@ pub(super) struct OnCall {
     fixed: BatchTime,
     /// The last batch whose failure an order can have been given for, once it is planned.
     until: Option<BatchTime>,
+    /// The start has carried out the orders that choose a parser.
+    pub(super) has_chosen_parser: bool,
     /// When the orders were last looked at, and C then.
     looked: Option<(Instant, BatchTime)>,
 }
@@ -110,8 +111,8 @@ impl Driver {
             self.on_call.open.iter().position(|given| given.order == Order::Replan && !self.has_expired(given));
         if let Some(number) = replan {
             self.on_call.open[number].outcome = Some(self.replan(unplanned)?);
-            self.inputs.continue_after(&self.journal.plans, &self.journal.manifest);
         }
+        self.withdraw_earlier_plans(unplanned)?;
         let (planned, outside) = (self.journal.planned(), self.contacts.outside.clone());
         self.on_call.fixed = self.closed_until();
         // Another machine of a cluster lacks the plan that has failed.
@@ -129,6 +130,14 @@ impl Driver {
                         "no operator `{operator}` keeps a state or a collection for each key{others}"
                     )))
                 }
+                Order::ParseLike { .. } if self.on_call.has_chosen_parser && is_due => {
+                    given.outcome = Some("Done".into());
+                    self.store_order(&given)?;
+                    continue;
+                }
+                Order::ParseLike { .. } if is_due => Err(Error::configuration(
+                    "planned batches need the parser that they had. Start the application, and stop all its processes gracefully",
+                )),
                 _ => Ok(()),
             };
             if let Err(error) = outcome {
@@ -263,8 +272,7 @@ impl Driver {
         let ordered = self.on_call.searching(batch).map(|(given, at_most)| {
             (at_most.saturating_sub(self.skipped_for(given, self.machine.planned).len() as u32), Some(given.id.clone()))
         });
-        let span_ms =
-            self.journal.plans.get(batch).and_then(|plan| plan_rules::noted_ms(plan, plan_rules::SPAN)).unwrap_or(0);
+        let span_ms = self.journal.plans.get(batch).and_then(|plan| plan.span_ms).unwrap_or(0);
         let intervals = u32::try_from(span_ms / self.settings.interval_ms()).unwrap_or(u32::MAX).max(1);
         let standing =
             self.contacts.outside.dead_letters.get().map(|at_most| (at_most.saturating_mul(intervals), None));

@@ -5,7 +5,6 @@ use std::sync::Arc;
 
 use std::time::{Duration, Instant};
 
-use crate::engine::base::plan_rules;
 use crate::engine::stored::journal::when_there_is_room;
 use millpond_connector::doubt::{Doubt, Doubts};
 use millpond_connector::error::{Error, Result};
@@ -127,7 +126,7 @@ impl Driver {
         let to_skip =
             if self.is_following() || batch <= self.closed_until() { Vec::new() } else { self.to_skip(batch) };
         let mut answers = self.answers(batch);
-        let mut tables = self.journal.plans.get(batch).map(plan_rules::tables).unwrap_or_default();
+        let mut tables = self.journal.plans.get(batch).map(|plan| plan.tables.clone()).unwrap_or_default();
         for name in answers.0.iter_mut().map(|section| &mut section.part).chain(tables.iter_mut().map(|(name, _)| name))
         {
             let renamed = self.settings.renamed.iter().find(|(old, _)| name.split('/').next() == Some(old));
@@ -144,7 +143,7 @@ impl Driver {
             is_news: !self.is_following() && batch > self.contacts.published,
             keeps_calls: is_fixed && to_skip.is_empty(),
             to_skip,
-            lead_ms: self.journal.plans.get(batch).and_then(plan_rules::lead_ms),
+            lead_ms: self.journal.plans.get(batch).and_then(|plan| plan.lead_ms),
             run: self.journal.run,
             added: self.contacts.added.clone(),
             is_impatient: self.on_call.is_impatient(batch),

@@ -5,10 +5,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use super::Driver;
-use crate::engine::base::additions;
 use crate::engine::base::aside::beside;
 use crate::engine::base::machine::{Event, Machine, Schedule};
-use crate::engine::base::manifest::{Manifest, SinkState};
+use crate::engine::base::manifest::{Additions, Manifest, SinkState};
 use crate::engine::base::settings::Settings;
 use crate::engine::parts::inputs::SourceContext;
 use crate::engine::parts::outputs::{Outputs, SinkInfo};
@@ -37,12 +36,11 @@ impl Driver {
         self.inputs.prefetch(&self.journal.plans, &self.settings.application);
         // The state is opened while the sinks wait for their servers. It is thrown away if the start is refused.
         let starts = self.outputs.starts(&self.settings.application, &self.journal, &self.state.directory);
-        let rules = self.resources.control.rules();
         let Driver { outputs, journal, state, settings, member, .. } = self;
         let (has_threads, wall_ms) = (self.clock.runtime.has_threads(), self.clock.clock.wall_ms());
         let (committed, opened) = beside(
             has_threads,
-            || rules.apply(|| state.open(snapshot, &settings.renamed)).0,
+            || state.open(snapshot, &settings.renamed),
             || {
                 peek_sinks(outputs, journal, member.as_ref(), settings, &starts)?;
                 fence_sinks(outputs, journal, member.as_mut(), settings, &starts, wall_ms)
@@ -60,7 +58,7 @@ impl Driver {
         let replayed = self.outputs.replayed(committed);
         // An orchestrator does not start the former version again.
         let can_move = self.member.is_some() || self.alone.is_some();
-        let undone = additions::undo(&mut self.journal.manifest, replayed);
+        let undone = self.journal.manifest.undo_additions(replayed);
         // A program without sinks has given each answer that it has logged. Its remedy for a failed request adds a sink.
         let stored = &self.journal.manifest.fingerprint;
         let has_given = !can_move
@@ -84,7 +82,7 @@ impl Driver {
             // Publish a checkpoint for the new program before its first batch runs (H12).
             let mut manifest = self.manifest_for_new_program();
             if replayed > snapshot && !self.contacts.added.is_empty() {
-                manifest.sinks.push(additions::entry(&self.contacts.added, replayed));
+                manifest.additions = Some(Additions { names: self.contacts.added.to_vec(), replayed });
             }
             self.ask_role(role::Event::Changing)?;
             directory::publish(&self.state.store()?, &*self.state.directory.snapshots, &manifest)?;
@@ -204,11 +202,7 @@ impl Driver {
 
     /// Opens the state of S again.
     pub(super) fn open_state(&mut self) -> Result<()> {
-        self.resources
-            .control
-            .rules()
-            .apply(|| self.state.open(self.journal.manifest.batch, &self.settings.renamed))
-            .0?;
+        self.state.open(self.journal.manifest.batch, &self.settings.renamed)?;
         self.state.set_limit(self.settings.limits.state);
         Ok(())
     }
@@ -232,8 +226,8 @@ impl Driver {
             return error;
         }
         // An open transaction would hold up the read of the task log. Without an answer, the next start of the task finds out.
-        let doubt = self.outputs.abort().and_then(|()| self.check_owner()).err();
-        doubt.filter(|found| matches!(found.kind(), ErrorKind::TakenOver | ErrorKind::Retry)).unwrap_or(error)
+        let found = self.outputs.abort().and_then(|()| self.check_owner()).err();
+        found.filter(|found| matches!(found.kind(), ErrorKind::TakenOver | ErrorKind::Retry)).unwrap_or(error)
     }
 
     fn check_owner(&self) -> Result<()> {
@@ -306,7 +300,7 @@ impl Driver {
             introduced: sink.introduced,
             // Until the sink has a new cursor, the old one must not be mistaken for lost output.
             absent: sink.has_returned && sink.cursor.is_none(),
-            may_differ: sink.not_kept.is_some(),
+            may_differ: sink.may_differ,
             remembered: manifest.sink(&sink.name).map(|kept| kept.remembered.clone()).unwrap_or_default(),
         });
         Manifest {
@@ -314,6 +308,7 @@ impl Driver {
             interval_ms: self.settings.interval_ms(),
             runs: self.journal.runs.clone(),
             sinks: sinks.chain(self.journal.absent.sinks.iter().cloned()).collect(),
+            additions: None,
             ..manifest.clone()
         }
     }

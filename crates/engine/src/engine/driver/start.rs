@@ -10,12 +10,11 @@ use super::resources::Resources;
 use super::rhythm::Rhythm;
 use crate::engine::base::actor::Runtime;
 use crate::engine::base::batch_clock::BatchClock;
-use crate::engine::base::input_rules::{self, Traces};
 use crate::engine::base::machine::{Machine, Schedule};
 use crate::engine::base::manifest::Manifest;
 use crate::engine::base::memory::Memory;
-use crate::engine::base::routes;
 use crate::engine::base::settings::Settings;
+use crate::engine::legacy::heritage::Traces;
 use crate::engine::parts::arrivals::ArrivalTimes;
 use crate::engine::parts::inputs::Inputs;
 use crate::engine::parts::lookout::Lookout;
@@ -30,6 +29,7 @@ use crate::engine::parts::status::Status;
 use crate::engine::parts::turns::Turn;
 use crate::engine::parts::workers::BatchRunner;
 use crate::engine::stored::directory::Directory;
+use crate::engine::stored::fit;
 use crate::engine::stored::in_store::log::StoreLog;
 use crate::engine::stored::journal::{Found, Journal};
 use crate::engine::task::alone::Alone;
@@ -41,7 +41,6 @@ use crate::stream::GraphParts;
 use millpond_connector::clock::Clock;
 use millpond_connector::error::Result;
 use millpond_connector::log::BatchLog;
-use millpond_state::SnapshotStore;
 
 /// An opened context: the directory is locked, and its newest checkpoint S is known.
 pub(crate) struct Opened {
@@ -78,24 +77,15 @@ impl Opened {
     /// Recovers the context. Returns `None` if that failed and the status has the error.
     fn into_driver(self, mailbox: Mailbox) -> Result<Option<Driver>> {
         let Opened { runtime, settings, resources, memory, mut parts, directory, manifest, log, .. } = self;
-        let Opened { clock, status, bus, metrics, observer, .. } = self;
+        let Opened { clock, status, bus, metrics, observer, task_traces, .. } = self;
         let since = runtime.now();
         fail::fail_point!("recovery-checkpoint-found");
         let (mut journal, found) =
-            parts.doubts.run(|| Journal::read(log, manifest, &parts, &settings, directory.name(), &runtime))?;
+            parts.doubts.run(|| Journal::read(log, manifest, &parts, &settings, &directory, task_traces, &runtime))?;
         journal.run = resources.control.with_version(parts.run.unwrap_or(journal.run));
-        if journal.runs.last().is_some_and(|run| resources.control.is_other_version(*run)) {
-            routes::doubt_key_functions(&parts);
-        }
-        let Found { introduced, unplanned, saved_records, traces } = found;
-        if let Some(settle) = parts.on_input_rules.take() {
-            let manifest = &mut journal.manifest;
-            let state = millpond_state::Manifest::decode(&directory.snapshots.manifest(manifest.batch.as_ms())?)?;
-            let traces = Traces::of_checkpoint(manifest, &state.operators).then(&traces).then(&self.task_traces);
-            let (rules, is_certain) = input_rules::record(manifest, &traces)?;
-            parts.doubts.run(|| settle(rules, is_certain))?;
-        }
+        let Found { introduced, unplanned, saved_records } = found;
         let manifest = &journal.manifest;
+        fit::inherit(manifest, &parts.shared_by_sinks);
 
         // The tasks of a cluster report to each other in every batch, and a test with a manual clock expects each one.
         let is_regular = resources.storage.is_some() || clock.until(clock.now_ms()).is_none();
@@ -176,10 +166,11 @@ impl Opened {
             rhythm,
         };
         let (is_new, began_ms) = (driver.journal.runs.is_empty(), driver.clock.now_ms());
-        let outcome = match driver.resources.control.goal() {
+        let goal = driver.resources.control.goal();
+        let outcome = driver.choose_parser(goal, &parts).and_then(|()| match goal {
             Goal::Follow => driver.start_following(),
             _ => driver.recover_from_outside(schedule, unplanned),
-        };
+        });
         driver.started(is_new, began_ms, driver.clock.now() - since);
         match outcome {
             Ok(()) => Ok(Some(driver)),

@@ -2,7 +2,6 @@
 
 use std::time::Duration;
 
-use millpond_connector::doubt::Doubt;
 use millpond_connector::error::Result;
 use millpond_connector::log::{BatchPlan, SourcePlan};
 use millpond_connector::remedy::COMMAND;
@@ -25,8 +24,7 @@ impl Driver {
             Guarantee::AtLeastOnce => !is_ordered,
             _ => true,
         };
-        let is_seen_early = self.outputs.sinks.iter().any(|sink| shows_early(sink.guarantee))
-            || self.contacts.has_effects && !is_ordered && self.settings.edition.number < 2;
+        let is_seen_early = self.outputs.sinks.iter().any(|sink| shows_early(sink.guarantee));
         // The first plan of a source fixes where it begins, which may be the end that its input had then (H5).
         let new = self.inputs.sources.iter().filter(|source| {
             source.replay() == Replay::ByPosition
@@ -76,8 +74,7 @@ impl Driver {
         blocks_of(&withdrawn).for_each(|(block, _)| self.inputs.unplanned.add(block));
         self.member.iter_mut().for_each(|member| member.probation.end(None));
         if self.inputs.have_unlogged() || withdrawn.iter().any(|plan| plan.records() > 0) {
-            let detail = format!("the stop ends with batch {after}, and leaves received records to the next start");
-            self.reporting.observer.metrics().doubts.note(Doubt::UNFINISHED_STOP, 1, detail);
+            tracing::info!(batch = %after, "the stop leaves received records to the next start");
         }
         Ok(Event::Withdrawn { after })
     }
@@ -100,11 +97,31 @@ impl Driver {
     /// Withdraws plans before the sources start, and adds their blocks to `unplanned`. Returns the outcome of the order.
     pub(super) fn replan(&mut self, unplanned: &mut Vec<(BlockId, String)>) -> Result<String> {
         let after = self.kept_until(true);
+        Ok(format!("Withdrew {} plans after batch {after}", self.withdraw_at_start(after, unplanned)?))
+    }
+
+    /// Withdraws the plans of an earlier release whose results cannot have been seen, so that today's code plans their input.
+    pub(super) fn withdraw_earlier_plans(&mut self, unplanned: &mut Vec<(BlockId, String)>) -> Result<()> {
+        // Only cursors show how far that release has come, and effects are made idempotent by their batch time.
+        if !self.has_cursors() || self.contacts.has_effects {
+            return Ok(());
+        }
+        let after = self.kept_until(false);
+        if self.journal.plans.after(after).any(|plan| plan.earlier.is_some()) {
+            let plans = self.withdraw_at_start(after, unplanned)?;
+            tracing::info!(plans, %after, "the input of uncommitted batches is planned again after the upgrade");
+        }
+        Ok(())
+    }
+
+    /// Returns the number of withdrawn plans.
+    fn withdraw_at_start(&mut self, after: BatchTime, unplanned: &mut Vec<(BlockId, String)>) -> Result<usize> {
         let withdrawn = self.journal.withdraw(after)?;
         self.begun = after;
         unplanned.extend(blocks_of(&withdrawn));
         unplanned.sort();
-        Ok(format!("Withdrew {} plans after batch {after}", withdrawn.len()))
+        self.inputs.continue_after(&self.journal.plans, &self.journal.manifest);
+        Ok(withdrawn.len())
     }
 }
 

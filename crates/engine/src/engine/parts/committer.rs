@@ -65,7 +65,6 @@ pub(crate) struct NamedSink {
     /// How long it has worked since its last commit.
     pub(crate) busy: Duration,
     pub(crate) at_work: AtWork,
-    /// With the edition of the batch that it has written last.
     pub(crate) doubts: Doubts,
 }
 
@@ -172,8 +171,7 @@ impl<F: Fn(Outcome)> Work<F> {
     fn carry_out(&mut self, order: Order) -> bool {
         match order {
             Order::Write { .. } | Order::Commit { .. } if self.failed => {}
-            Order::Write { incarnation, batch, of, sink, records, positions, room: _room, doubts } => {
-                self.sinks[sink].doubts = doubts;
+            Order::Write { incarnation, batch, of, sink, records, positions, room: _room } => {
                 if let Err(error) = self.write(batch, of, sink, records, &positions) {
                     self.failed = true;
                     (self.report)(Outcome { incarnation, batch, result: Err(error), busy: Vec::new() });

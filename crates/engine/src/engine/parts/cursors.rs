@@ -1,7 +1,7 @@
 //! The sinks' cursors during a recovery: reading and fencing them, and checking that they belong to this directory.
 
 use super::orders::Order;
-use super::outputs::{Outputs, SinkInfo, not_kept_before};
+use super::outputs::{Outputs, SinkInfo};
 use crate::engine::base::manifest::Manifest;
 use crate::engine::base::settings::Settings;
 use crate::engine::stored::directory::Directory;
@@ -15,9 +15,8 @@ impl Outputs {
     pub(crate) fn starts(&self, application: &str, journal: &Journal, directory: &Directory) -> Vec<SinkStart> {
         let start = |sink: &SinkInfo| SinkStart {
             run: journal.run,
-            shared: self.shared.clone(),
             buffer_bytes: self.buffer_bytes,
-            ..fit::sink_start(&sink.name, application, &journal.manifest, directory.path())
+            ..fit::sink_start(&sink.name, application, &journal.manifest, directory.path(), &self.shared)
         };
         self.sinks.iter().map(start).collect()
     }
@@ -117,7 +116,7 @@ impl Outputs {
     pub(crate) fn recover(&mut self, manifest: &Manifest) {
         for sink in &mut self.sinks {
             sink.chain = manifest.sink(&sink.name).map_or(0, |kept| kept.digest);
-            sink.not_kept = not_kept_before(manifest.sink(&sink.name));
+            sink.may_differ = manifest.sink(&sink.name).is_some_and(|kept| kept.may_differ);
             sink.uncommitted_records = 0;
         }
     }

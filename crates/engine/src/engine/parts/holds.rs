@@ -6,8 +6,6 @@ use std::sync::Arc;
 use super::table_surveys::TableSurveys;
 use crate::engine::base::settings::Settings;
 use crate::stream::{AnySource, TableJoins, Waiting};
-use millpond_connector::doubt::{Doubt, Doubts};
-use millpond_connector::error::Result;
 use millpond_connector::log::Budget;
 
 /// A task counts as down if its rows are not confirmed for this time and [`SILENT_BATCHES`] batch intervals.
@@ -22,9 +20,7 @@ pub(crate) struct Holds {
     /// The sources of all tables, also of those that nothing waits for.
     pub(super) of_rows: BTreeSet<usize>,
     silent_ms: u64,
-    is_aligned: bool,
     pub(super) surveys: TableSurveys,
-    pub(super) doubts: Doubts,
 }
 
 /// How far a table has come since the sources were started. All times are those of batches.
@@ -45,20 +41,16 @@ pub(crate) struct Moment {
     pub(crate) batch_ms: u64,
     /// The newest batch that is due.
     pub(crate) now_ms: u64,
-    /// Members of an older release send no reports.
-    pub(crate) has_reports: bool,
 }
 
 impl Holds {
-    pub(crate) fn new(tables: Vec<TableJoins>, settings: &Settings, doubts: Doubts) -> Self {
+    pub(crate) fn new(tables: Vec<TableJoins>, settings: &Settings) -> Self {
         let silent_ms = SILENT_MS + SILENT_BATCHES * settings.interval_ms();
         let mut holds = Holds {
             tables: Vec::new(),
             of_rows: tables.iter().flat_map(|table| table.of_rows.iter().copied()).collect(),
             silent_ms,
-            is_aligned: settings.align_ms.is_some(),
             surveys: TableSurveys::default(),
-            doubts,
         };
         for mut table in tables {
             // A source cannot wait for itself, not even through other tables.
@@ -115,17 +107,11 @@ impl Holds {
     }
 
     /// Asks the sources of tables how far their plans have come.
-    pub(crate) fn update(&mut self, sources: &mut [Box<dyn AnySource>], moment: Moment) -> Result<()> {
-        let Moment { batch_ms, now_ms, has_reports } = moment;
-        for (TableJoins { name, waiting, of_rows, load, .. }, progress) in &mut self.tables {
+    pub(crate) fn update(&mut self, sources: &mut [Box<dyn AnySource>], moment: Moment) {
+        let Moment { batch_ms, now_ms } = moment;
+        for (TableJoins { name, of_rows, load, .. }, progress) in &mut self.tables {
             for number in &*of_rows - &progress.loaded_sources {
-                let source = &mut sources[number];
-                let is_aligned = self.is_aligned && *waiting == Waiting::UnlessAligned && source.next_time().is_some();
-                if is_aligned {
-                    let detail = "with align_sources, a join misses rows that are newer than its record";
-                    self.doubts.at(name.clone()).raise(Doubt::ALIGNED_TABLE, 1, detail)?;
-                }
-                if is_aligned || source.is_loaded() {
+                if sources[number].is_loaded() {
                     progress.loaded_sources.insert(number);
                 }
             }
@@ -133,7 +119,7 @@ impl Holds {
                 progress.loaded_ms = Some(now_ms);
                 load.set_loaded(batch_ms);
             }
-            let confirmed_ms = load.confirmed_ms().filter(|_| has_reports);
+            let confirmed_ms = load.confirmed_ms();
             if let Some(confirmed_ms) = confirmed_ms.filter(|confirmed_ms| *confirmed_ms > progress.confirmed_ms) {
                 (progress.confirmed_ms, progress.rose_ms) = (confirmed_ms, now_ms);
             }
@@ -151,7 +137,6 @@ impl Holds {
                 tracing::warn!(table = %name, waits_for, "joined streams wait until their table is loaded. To join with the rows so far, call without_waiting() on the table");
             }
         }
-        Ok(())
     }
 
     /// Divides the memory for received records among this many sources.

@@ -19,15 +19,12 @@ use crate::engine::base::capacity::Capacity;
 use crate::engine::base::manifest::{Manifest, SourceState};
 use crate::engine::base::missed::{Extent, Missed};
 use crate::engine::base::pace::{PROVEN_RECORDS, Pace};
-use crate::engine::base::plan_rules;
 use crate::engine::base::plans::Plans;
 use crate::engine::base::settings::Settings;
 use crate::stream::{AnySource, GraphParts, Input, WITHHELD, Withheld};
 use millpond_connector::clock::Clock;
-use millpond_connector::doubt::{Doubt, Edition};
 use millpond_connector::error::{Error, ErrorKind, Result};
 use millpond_connector::log::{BatchLog, BatchPlan, BlockLog, SourcePlan, Unplanned};
-use millpond_connector::rules::Rules;
 use millpond_connector::sink::SourcePositions;
 use millpond_connector::source::{
     BlockId, PartitionPosition, Plan, PlanRequest, Prefetch, SourceEvents, SourceStart, Use,
@@ -79,6 +76,8 @@ pub(crate) struct Inputs {
 pub(crate) struct UnloggedPlan {
     /// How far each versioned table is complete.
     tables: Vec<(String, u64)>,
+    elapsed_ms: Option<u64>,
+    span_ms: Option<u64>,
     extent: Extent,
     /// By source, for the sources queried so far.
     sources: BTreeMap<usize, SourcePlan>,
@@ -97,7 +96,6 @@ pub(crate) struct PlanLimits<'a> {
     pub(crate) is_stopping: bool,
     /// Other tasks compute before the next plan.
     pub(crate) has_break: bool,
-    pub(crate) rules: Rules,
     /// For how long the sources were watched, unless that is one interval. It is 0 for a batch that only takes backlogs.
     pub(crate) elapsed_ms: Option<u64>,
 }
@@ -130,7 +128,7 @@ impl Inputs {
         for source in &mut sources {
             settings.align_ms.into_iter().for_each(|limit_ms| source.expect_use(Use::Aligned(limit_ms)));
         }
-        let holds = Holds::new(std::mem::take(&mut parts.tables), settings, parts.doubts.clone());
+        let holds = Holds::new(std::mem::take(&mut parts.tables), settings);
         let in_flight = parts.in_flight.iter().copied().min();
         let max_open = parts.after_commit.iter().filter_map(|part| Some(part.open_calls()?.limit as u64)).min();
         let proven = saved_records.min(PROVEN_RECORDS);
@@ -160,7 +158,7 @@ impl Inputs {
             is_idle: false,
             is_full: false,
             woken: plans.woken,
-            notes_spans: settings.edition.number > 1 && parts.outside.dead_letters.get().is_some(),
+            notes_spans: parts.outside.dead_letters.get().is_some(),
             left_since: BTreeMap::new(),
             has_calls: in_flight.or(max_open).is_some(),
         }
@@ -240,8 +238,8 @@ impl Inputs {
         self.budgets.all.iter().for_each(|budget| budget.set_breaks(limits.has_break));
         self.announce_capacity();
         let batch_ms = self.begun.as_ref().map_or(time, |begun| begun.extent.last).as_ms();
-        let moment = Moment { batch_ms, now_ms: until.as_ms(), has_reports: limits.rules > Rules::First };
-        self.holds.update(&mut self.sources, moment)?;
+        let moment = Moment { batch_ms, now_ms: until.as_ms() };
+        self.holds.update(&mut self.sources, moment);
         // The batches of a stop are ahead of the clock.
         if !limits.is_stopping {
             self.holds.surveys.ask(&mut self.sources, moment.now_ms);
@@ -250,7 +248,7 @@ impl Inputs {
             Some(begun) => begun,
             None => {
                 let extent = self.extent(time, until, limits)?;
-                UnloggedPlan { extent, sources: BTreeMap::new(), tables: Vec::new() }
+                UnloggedPlan { extent, sources: BTreeMap::new(), tables: Vec::new(), elapsed_ms: None, span_ms: None }
             }
         };
         match self.ask_sources(&mut plan, limits, moment) {
@@ -264,7 +262,7 @@ impl Inputs {
 
     /// Requests the missing parts of a plan from the sources.
     fn ask_sources(&mut self, plan: &mut UnloggedPlan, limits: &PlanLimits<'_>, moment: Moment) -> Result<()> {
-        let UnloggedPlan { extent, sources, tables } = plan;
+        let UnloggedPlan { extent, sources, tables, elapsed_ms, .. } = plan;
         let horizons = if limits.is_stopping { None } else { self.horizons() };
         // Held sources come last, because this plan may complete their tables.
         while let Some((is_held, number)) = (0..self.sources.len())
@@ -295,12 +293,15 @@ impl Inputs {
                 })?;
             if is_held && plan.records == 0 {
                 plan.watermark_ms = WITHHELD;
-            } else if is_held {
-                let detail = "the source has ignored a max_records of 0, so its first records are joined before their table is loaded";
-                self.holds.doubts.at(source.name().clone()).raise(Doubt::UNHELD_SOURCE, plan.records, detail)?;
+            } else if is_held && self.holds.is_held(number) {
+                return Err(Error::configuration(format!(
+                    "source `{}` has ignored a max_records of 0, so its records would be joined before their table is loaded. Obey \
+                     max_records, or call without_waiting() on the table",
+                    source.name()
+                )));
             }
             sources.insert(number, SourcePlan { source: source.name().to_string(), plan });
-            self.holds.update(&mut self.sources, Moment { batch_ms: extent.last.as_ms(), ..moment })?;
+            self.holds.update(&mut self.sources, Moment { batch_ms: extent.last.as_ms(), ..moment });
         }
         // This plan may have ended a load.
         self.check_round();
@@ -308,17 +309,16 @@ impl Inputs {
             self.holds.surveys.ask(&mut self.sources, moment.now_ms);
         }
         *tables = self.holds.complete(&mut self.sources, extent.last.as_ms());
-        tables.extend(limits.elapsed_ms.map(|ms| (plan_rules::ELAPSED.into(), ms)));
+        *elapsed_ms = limits.elapsed_ms;
         Ok(())
     }
 
     /// Keeps a plan that the log did not accept.
-    pub(crate) fn keep(&mut self, mut plan: BatchPlan) {
-        plan.sources.pop_if(|last| last.source == plan_rules::NAME);
+    pub(crate) fn keep(&mut self, plan: BatchPlan) {
         // All sources have been queried.
         let extent = Extent { first: plan.first, last: plan.last, too_early: Vec::new() };
-        self.begun =
-            Some(UnloggedPlan { extent, sources: plan.sources.into_iter().enumerate().collect(), tables: Vec::new() });
+        let sources = plan.sources.into_iter().enumerate().collect();
+        self.begun = Some(UnloggedPlan { extent, sources, tables: Vec::new(), elapsed_ms: None, span_ms: None });
     }
 
     /// Continues from the positions of a plan that is in the log.
@@ -406,7 +406,6 @@ impl Inputs {
             waiting_records: 0,
             is_stopping: false,
             has_break: false,
-            rules: Rules::NEWEST,
             elapsed_ms: None,
         };
         let is_fetching = |number: &usize| self.sources[*number].is_fetching(&self.request(*number, time, &limits));
@@ -475,12 +474,11 @@ fn planned<'p>(plan: &'p BatchPlan, source: &str) -> Option<&'p Plan> {
 
 impl UnloggedPlan {
     /// Returns the plan, whose hash continues that of all earlier plans.
-    pub(crate) fn chained(self, chain: u64, rules: Rules, edition: &Edition, lead_ms: Option<u64>) -> BatchPlan {
-        let UnloggedPlan { extent, sources, tables } = self;
-        let entry = plan_rules::entry(rules, edition)
-            .map(|entry| plan_rules::with_times(entry, tables, lead_ms.filter(|_| rules >= Rules::Third)));
-        let sources = sources.into_values().chain(entry).collect();
-        let mut plan = BatchPlan { first: extent.first, last: extent.last, sources, chain: 0 };
+    pub(crate) fn chained(self, chain: u64, lead_ms: Option<u64>) -> BatchPlan {
+        let UnloggedPlan { extent: Extent { first, last, .. }, sources, tables, elapsed_ms, span_ms } = self;
+        let sources = sources.into_values().collect();
+        let mut plan =
+            BatchPlan { first, last, sources, tables, elapsed_ms, span_ms, lead_ms, chain: 0, earlier: None };
         plan.chain = plan.chain_from(chain);
         plan
     }

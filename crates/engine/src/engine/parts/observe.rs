@@ -30,8 +30,8 @@ pub(crate) struct Observer {
     under_way: BTreeMap<BatchTime, UnderWay>,
     /// By source; empty without rate control.
     rates: Vec<RateController>,
-    /// The newest batch whose doubts are counted.
-    doubted: Option<BatchTime>,
+    /// The newest batch whose incidents are counted.
+    counted: Option<BatchTime>,
 }
 
 struct UnderWay {
@@ -65,7 +65,7 @@ impl Observer {
             receives: Arc::default(),
         };
         let sources = sources.iter().enumerate().map(|(number, source)| watch(number, &**source)).collect();
-        Ok(Observer { metrics, bus, sources, under_way: BTreeMap::new(), rates, doubted: None })
+        Ok(Observer { metrics, bus, sources, under_way: BTreeMap::new(), rates, counted: None })
     }
 
     pub(crate) fn metrics(&self) -> &Metrics {
@@ -149,10 +149,10 @@ impl Observer {
         }
     }
 
-    /// Counts the doubts of a batch, unless a recovery has computed it again.
+    /// Counts the incidents of a batch, unless a recovery has computed it again.
     pub(crate) fn raised(&mut self, batch: BatchTime, raised: Vec<RaisedDoubt>) {
-        if self.doubted < Some(batch) {
-            self.doubted = Some(batch);
+        if self.counted < Some(batch) {
+            self.counted = Some(batch);
             self.metrics.doubts.keep(raised);
         }
     }

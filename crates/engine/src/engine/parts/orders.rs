@@ -6,7 +6,6 @@ use std::time::Duration;
 
 use crossbeam_channel::{Receiver, Sender};
 
-use millpond_connector::doubt::Doubts;
 use millpond_connector::error::Result;
 use millpond_connector::sink::{Cursor, Records, SinkStart, SourcePositions};
 use millpond_connector::time::BatchTime;
@@ -24,7 +23,6 @@ pub(crate) enum Order {
         records: Records,
         positions: Arc<[SourcePositions]>,
         room: Room,
-        doubts: Doubts,
     },
     /// Commit the batch to these sinks. All its output has been sent.
     Commit {
@@ -83,8 +81,6 @@ pub(crate) struct OrderQueue {
     orders: Sender<Order>,
     /// `None` in a simulation, where tasks and committer share one thread.
     waiting: Option<Arc<Waiting>>,
-    /// Those of the batch whose output is written.
-    pub(super) doubts: Doubts,
 }
 
 /// The amount of output waiting for the sinks of a context.
@@ -129,7 +125,7 @@ impl Drop for Room {
 
 impl OrderQueue {
     pub(crate) fn new(orders: Sender<Order>, waiting: Option<Arc<Waiting>>) -> Self {
-        OrderQueue { orders, waiting, doubts: Doubts::default() }
+        OrderQueue { orders, waiting }
     }
 
     /// Sends output of the batch `of`, to be committed with `batch`. Blocks while too much output is waiting.
@@ -142,9 +138,9 @@ impl OrderQueue {
         records: Records,
         positions: Arc<[SourcePositions]>,
     ) {
-        let (room, doubts) = (self.room(records.bytes()), self.doubts.clone());
+        let room = self.room(records.bytes());
         // The receiver only closes when the context has stopped.
-        let _ = self.orders.send(Order::Write { incarnation, batch, of, sink, records, positions, room, doubts });
+        let _ = self.orders.send(Order::Write { incarnation, batch, of, sink, records, positions, room });
     }
 
     fn room(&self, bytes: usize) -> Room {
@@ -217,7 +213,7 @@ mod tests {
             begun: None,
             busy: std::time::Duration::ZERO,
             at_work: AtWork::default(),
-            doubts: Doubts::default(),
+            doubts: Default::default(),
         };
         let settings = Settings::new("test");
         let limit_bytes = settings.limits.output as usize;

@@ -15,6 +15,7 @@ use crate::stream::{Epoch, GraphParts, OutputTarget, SinkEntry};
 use millpond_connector::doubt::{Doubt, Doubts};
 use millpond_connector::error::Result;
 use millpond_connector::guard::Place;
+use millpond_connector::log::BatchPlan;
 use millpond_connector::sink::{Cursor, Digest, Guarantee, Records, Shared, SourcePositions};
 use millpond_connector::time::BatchTime;
 
@@ -51,18 +52,12 @@ pub(crate) struct SinkInfo {
     pub(crate) has_returned: bool,
     /// Chained digest of the output up to the last computed batch.
     pub(crate) chain: u64,
-    /// Why the chain may differ from the committed one: a batch could not keep the rules of the release that planned it.
-    pub(crate) not_kept: Option<&'static str>,
+    /// The chain lacks the output of a batch that an earlier release has planned, so it continues from the sink's cursor.
+    pub(crate) may_differ: bool,
     /// Another machine may compute other output from the same plans (ML8).
     is_machine_dependent: bool,
     /// Records computed since the last commit command.
     pub(crate) uncommitted_records: u64,
-}
-
-/// Returns [`SinkInfo::not_kept`] as of a checkpoint, which may have been written in the middle of a replay.
-pub(crate) fn not_kept_before(kept: Option<&SinkState>) -> Option<&'static str> {
-    kept.filter(|kept| kept.may_differ)
-        .map(|_| "an earlier start has met records that are now read or written differently")
 }
 
 impl SinkInfo {
@@ -99,7 +94,7 @@ impl SinkInfo {
             introduced: !kept.is_some_and(|kept| kept.absent) && is_introduced,
             has_returned: kept.is_some_and(|kept| kept.absent),
             chain: kept.map_or(0, |kept| kept.digest),
-            not_kept: not_kept_before(kept),
+            may_differ: kept.is_some_and(|kept| kept.may_differ),
             is_machine_dependent: parts.machine_dependent.contains(&entry.name),
             uncommitted_records: 0,
         };
@@ -160,16 +155,18 @@ impl Outputs {
     pub(crate) fn targets(
         &self,
         incarnation: u64,
-        batch: BatchTime,
+        plan: &BatchPlan,
         positions: Vec<SourcePositions>,
-        doubts: &Doubts,
     ) -> Vec<Arc<OutputTarget>> {
+        let batch = plan.last;
         let (queue, positions): (_, Arc<[SourcePositions]>) = (self.committer.queue(), positions.into());
         let target = |(number, sink): (usize, &SinkInfo)| {
-            let Some(mut queue) = queue.clone().filter(|_| sink.is_to_commit(batch)) else {
+            if plan.earlier.is_some() && !sink.is_to_commit(batch) {
+                return OutputTarget::unused();
+            }
+            let Some(queue) = queue.clone().filter(|_| sink.is_to_commit(batch)) else {
                 return OutputTarget::new(None);
             };
-            queue.doubts = doubts.clone();
             let positions = positions.clone();
             let write = move |of, records| queue.write(incarnation, batch, of, number, records, positions.clone());
             let piece_bytes =
@@ -179,30 +176,32 @@ impl Outputs {
         self.sinks.iter().enumerate().map(target).collect()
     }
 
-    /// Adds the output of a computed batch to the sinks' digests. `digests` are in the order of the sinks.
-    pub(crate) fn computed(&mut self, batch: BatchTime, digests: &[Digest], not_kept: Option<&'static str>) {
+    /// Adds the output of a computed batch to the sinks' digests. `digests` are in the order of the sinks. `is_earlier` says that an
+    /// earlier release has planned the batch.
+    pub(crate) fn computed(&mut self, batch: BatchTime, digests: &[Digest], is_earlier: bool) {
         for (sink, digest) in self.sinks.iter_mut().zip(digests) {
             sink.chain = digest.chain(sink.chain, batch);
-            // From its first new cursor on, the sink has the chain of this release.
-            sink.not_kept = sink.not_kept.or(not_kept).filter(|_| !sink.is_to_commit(batch));
+            // The next cursor of a sink gets this chain, whatever it lacks.
+            sink.may_differ = (sink.may_differ || is_earlier) && !sink.is_to_commit(batch);
             sink.uncommitted_records += if sink.is_to_commit(batch) { digest.count } else { 0 };
         }
     }
 
     /// Compares the replayed output with the committed output of each sink whose cursor is at this batch. If the user
-    /// has `accepted` a changed program, the committed digest is continued instead. `may_be_older` says that the
-    /// committed digest can include output that an older release has computed. Returns the sinks whose mismatch was accepted.
+    /// has `accepted` a changed program, the committed digest is continued instead. Returns the sinks whose mismatch
+    /// was accepted.
     pub(crate) fn check_digests(
         &mut self,
         batch: BatchTime,
         stored: &Stored<'_>,
         accepted: bool,
-        may_be_older: bool,
     ) -> Result<Vec<Arc<str>>> {
         let mut differing = Vec::new();
         for sink in &mut self.sinks {
             let Some(cursor) = sink.cursor.as_ref().filter(|cursor| cursor.batch == batch) else { continue };
-            if accepted {
+            if std::mem::take(&mut sink.may_differ) {
+                sink.chain = cursor.digest;
+            } else if accepted {
                 differing.extend((sink.chain != cursor.digest).then(|| sink.name.clone()));
                 sink.chain = cursor.digest;
             } else if sink.is_machine_dependent && sink.chain != cursor.digest {
@@ -211,12 +210,6 @@ impl Outputs {
                 );
                 self.doubts.at(sink.name.clone()).note(Doubt::REPLAY_ON_OTHER_CPU, 1, detail);
                 sink.chain = cursor.digest;
-            } else if let Some(change) = sink.not_kept.filter(|_| may_be_older && sink.chain != cursor.digest) {
-                // The replayed chain continues, so that another replay can still check the batches that follow.
-                let detail = format!(
-                    "replayed output differs from what an older release has committed for batch {batch}, which stays as it is: {change}"
-                );
-                self.doubts.at(sink.name.clone()).note(Doubt::REPLAY_BY_OTHER_RULES, 1, detail);
             } else {
                 stored.check_digest(&sink.name, cursor, sink.chain)?;
             }
@@ -243,8 +236,8 @@ impl Outputs {
     pub(crate) fn record(&self, incarnation: u64, batch: BatchTime, records: Records, positions: Vec<SourcePositions>) {
         let Some((sink, _)) = self.records().filter(|_| !records.is_empty()) else { return };
         // They are small, and the driver must not wait for the sinks.
-        let (positions, room, doubts) = (positions.into(), Room::none(), self.doubts.clone());
-        self.committer.order(Order::Write { incarnation, batch, of: batch, sink, records, positions, room, doubts });
+        let (positions, room) = (positions.into(), Room::none());
+        self.committer.order(Order::Write { incarnation, batch, of: batch, sink, records, positions, room });
     }
 
     /// Commits records for other machines outside of any batch, and waits. `cursor` repeats the newest committed one.
@@ -256,6 +249,12 @@ impl Outputs {
     /// Lets the sinks complete their committed output. No batch may follow.
     pub(crate) fn finish(&self) -> Result<()> {
         self.committer.ask(|answer| Order::Finish { answer })?
+    }
+
+    /// Returns whether [`digest`](Self::digest) covers all output. A follower that has computed plans of an earlier release has no cursors
+    /// to continue from.
+    pub(crate) fn has_digest(&self) -> bool {
+        self.sinks.iter().all(|sink| !sink.may_differ)
     }
 
     /// Returns a digest of the output up to the last computed batch, which is the same on every machine.
@@ -301,7 +300,7 @@ impl Outputs {
             digest: sink.chain,
             introduced: sink.introduced,
             absent: false,
-            may_differ: sink.not_kept.is_some(),
+            may_differ: sink.may_differ,
             remembered,
         };
         self.sinks.iter().zip(remembered).map(state).collect()

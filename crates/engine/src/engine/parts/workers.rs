@@ -23,7 +23,6 @@ use crate::stream::{BatchOutputs, BatchRun, GraphParts, Input, JoinedKeys, NextD
 use millpond_connector::clock::Clock;
 use millpond_connector::error::{Error, Result};
 use millpond_connector::guard::{self, Place};
-use millpond_connector::rules::Rules;
 use millpond_connector::sink::Digest;
 use millpond_connector::time::BatchTime;
 
@@ -63,10 +62,7 @@ pub(crate) struct Job {
     pub(crate) may_skip: bool,
     /// A reader may have seen its results.
     pub(crate) is_fixed: bool,
-    pub(crate) rules: Rules,
     pub(crate) legacy: Arc<millpond_connector::Legacy>,
-    /// The rule that a source could not keep when it read the plan.
-    pub(crate) not_kept: Option<&'static str>,
     pub(crate) doubts: Doubts,
     /// What the sources have raised when they read the plan.
     pub(crate) raised: Vec<RaisedDoubt>,
@@ -214,9 +210,7 @@ impl BatchRunner {
             looks_ahead,
             may_skip,
             is_fixed,
-            rules,
             legacy,
-            not_kept,
             doubts,
             raised,
             inputs,
@@ -237,24 +231,22 @@ impl BatchRunner {
         let compute = || {
             let doubts = Doubts::here();
             doubts.keep(raised);
-            self.executor.reports.begin(rules, doubts);
+            self.executor.reports.count_with(doubts);
             // Listeners get one event for the whole range, with its last time.
             let listener_clock = listener_clock.map(|listener_clock| (listener_clock, times.last));
             caught(|| {
                 self.compute_missed(times, may_skip, &empty, &outputs)?;
                 self.compute_one(times.last, inputs, Some(elapsed_ms), &outputs, listener_clock)
             })?;
-            self.accumulators.iter().try_for_each(Accumulator::doubt_strays)?;
-            // A replay cannot be refused, so the first new batch answers for its keys.
+            // A replay cannot be refused, so only new batches are checked.
             if !is_fixed {
-                self.joins.iter().try_for_each(JoinedKeys::doubt)?;
+                self.accumulators.iter().try_for_each(Accumulator::check_strays)?;
+                self.joins.iter().try_for_each(JoinedKeys::check)?;
                 store.doubt_key_types()?;
             }
             Ok(())
         };
-        let ((outcome, raised), outside_tasks) =
-            self.executor.reports.watch.during(times.last, || rules.apply(|| doubts.watch(compute)));
-        self.executor.reports.not_kept(not_kept.or(outside_tasks));
+        let (outcome, raised) = self.executor.reports.watch.during(times.last, || doubts.watch(compute));
         store.computed(times.last.as_ms());
         let mut reported = self.executor.reports.take();
         reported.raised = raised;
@@ -328,7 +320,7 @@ impl BatchRunner {
             executor: self.executor.clone(),
             batch,
             zero: self.zero,
-            has_common_zero: self.is_divided && Rules::of_batch() >= Rules::Second,
+            has_common_zero: self.is_divided && !self.executor.reports.inherited.of_batch().batches.has_own_zero,
             interval_ms: self.interval_ms,
             partitions: self.partitions,
             shards: self.shards,

@@ -24,7 +24,7 @@ use super::rescale::{Predecessor, mark::check_no_predecessor};
 use super::savepoint;
 use super::status_file;
 use crate::engine::base::actor::Runtime;
-use crate::engine::base::manifest::Manifest;
+use crate::engine::base::manifest::{Manifest, PARSER};
 use crate::engine::base::rules;
 use crate::engine::base::settings::{SHARDS, Settings};
 use crate::stream::{AnyOperator, Fingerprint, GraphParts};
@@ -269,6 +269,10 @@ impl Directory {
             sinks: Vec::new(),
             sources: Vec::new(),
             accumulators: Default::default(),
+            routes: None,
+            additions: None,
+            parser: Some(PARSER),
+            has_older_rows: Some(false),
         };
         let store = self.store(None, &[])?;
         publish(&store, &*self.snapshots, &manifest)?;
@@ -288,6 +292,8 @@ impl Directory {
             runs: Vec::new(),
             // For this deployment, all sinks are new.
             sinks: Vec::new(),
+            routes: None,
+            additions: None,
             ..Manifest::decode(snapshot.meta())?
         };
         snapshot.copy_to(&*self.snapshots, &self.path.join("live"), manifest.encode())?;

@@ -5,11 +5,12 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
+use millpond_connector::Inherited;
 use millpond_connector::doubt::Doubts;
 use millpond_connector::error::{Error, ErrorKind, Result};
 use millpond_connector::guard::{self, Place};
 use millpond_connector::remedy::ON_THE_BUILDER;
-use millpond_connector::sink::{Cursor, SinkStart};
+use millpond_connector::sink::{Cursor, Shared, SinkStart};
 use millpond_connector::time::BatchTime;
 use millpond_state::{OperatorRecord, StateBackend, StateStore, StoreOptions};
 use millpond_wal::durable::delete;
@@ -17,7 +18,6 @@ use millpond_wal::durable::delete;
 use super::checkpoints::{Checkpoints, Stored, make_empty};
 use super::directory::{TRIAL, check_backend, partitions_of, sink_path};
 use super::journal::apply_program;
-use crate::engine::base::additions;
 use crate::engine::base::manifest::Manifest;
 use crate::engine::base::plans::LogState;
 use crate::engine::base::settings::Settings;
@@ -95,7 +95,7 @@ pub(crate) fn check_program(
     const PLACE: &str = "the uploaded checkpoint";
     let mut manifest = Manifest::decode(&stored.meta)?;
     // Only a start learns what is committed.
-    let undone = additions::undo(&mut manifest, BatchTime::default());
+    let undone = manifest.undo_additions(BatchTime::default());
     check_backend(stored, settings, &format!("{PLACE} has"))?;
     partitions_of(stored.partitions as usize, settings, &format!("{PLACE} has"))?;
     parts.doubts.run(|| apply_program(&mut manifest, &mut LogState::default(), parts, settings))?;
@@ -110,15 +110,29 @@ pub(crate) fn check_program(
 pub(crate) fn check_sources(manifest: &Manifest, parts: &GraphParts) -> Result<()> {
     for source in parts.sources.iter().filter(|source| !is_shuffle(source.name(), parts)) {
         let (name, positions) = (source.name(), manifest.positions_of(source.name()).map_or(&[][..], Vec::as_slice));
-        // The start raises the doubts again.
+        // The start counts the incidents.
         let (checked, _) = parts.doubts.at(name.clone()).watch(|| source.check_start(positions));
         checked.map_err(|error| error.context(format!("source `{name}`")))?;
     }
     Ok(())
 }
 
+/// Tells sinks and add-ons what a checkpoint says about the rows in the sinks.
+pub(crate) fn inherit(manifest: &Manifest, shared: &Shared) {
+    if manifest.has_older_rows == Some(true) {
+        shared.get::<Inherited>().set_older_rows();
+    }
+}
+
 /// Returns how a sink continues a checkpoint in `directory`, for no particular run.
-pub(crate) fn sink_start(name: &str, application: &str, manifest: &Manifest, directory: &Path) -> SinkStart {
+pub(crate) fn sink_start(
+    name: &str,
+    application: &str,
+    manifest: &Manifest,
+    directory: &Path,
+    shared: &Arc<Shared>,
+) -> SinkStart {
+    inherit(manifest, shared);
     SinkStart {
         name: name.into(),
         application: application.into(),
@@ -127,12 +141,12 @@ pub(crate) fn sink_start(name: &str, application: &str, manifest: &Manifest, dir
         epoch: 0,
         remembered: manifest.sink(name).map(|kept| kept.remembered.clone()).unwrap_or_default(),
         directory: sink_path(directory, name),
-        shared: Arc::default(),
+        shared: shared.clone(),
         buffer_bytes: 1 << 20,
     }
 }
 
-/// Reads the cursor of a sink before the start, which raises its doubts again.
+/// Reads the cursor of a sink before the start, which counts the incidents.
 pub(crate) fn read_cursor(entry: &mut SinkEntry, start: &SinkStart, doubts: &Doubts) -> Result<Option<Cursor>> {
     let read = || entry.sink.call(Place::SinkReadCursor, |sink| sink.read_cursor(start))?;
     let (cursor, _) = doubts.at(&*start.name).watch(read);

@@ -4,22 +4,23 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
+use millpond_state::SnapshotStore;
+
+use super::directory::Directory;
 use crate::answers::Answers;
 use crate::engine::base::actor::Runtime;
-use crate::engine::base::additions;
-use crate::engine::base::input_rules::Traces;
 use crate::engine::base::manifest::Manifest;
 use crate::engine::base::names::{Absent, Names};
-use crate::engine::base::plan_rules;
 use crate::engine::base::plans::{LogState, Logged, Plans, withdrawal};
-use crate::engine::base::routes::{self, Routes};
+use crate::engine::base::routes::Routes;
 use crate::engine::base::rules::{self, Stored};
 use crate::engine::base::settings::Settings;
+use crate::engine::legacy::heritage::Traces;
 use crate::stream::{Fingerprint, GraphParts};
 use millpond_connector::controls;
-use millpond_connector::doubt::Doubt;
 use millpond_connector::error::{Error, ErrorKind, Result};
 use millpond_connector::log::{BatchLog, BatchPlan, LogEntry, WholePlan};
+use millpond_connector::remedy::ON_THE_BUILDER;
 use millpond_connector::source::{BlockId, Replay};
 use millpond_connector::time::BatchTime;
 
@@ -46,7 +47,7 @@ pub(crate) struct Journal {
     pub(crate) runs: Vec<[u8; 16]>,
     pub(crate) fingerprint: Fingerprint,
     pub(crate) absent: Absent,
-    /// Stored entries were renamed.
+    /// The manifest differs from the stored one, for example in a name, so the start publishes it.
     pub(crate) was_renamed: bool,
     /// The directory's path, for messages.
     directory: String,
@@ -60,11 +61,10 @@ pub(crate) struct Found {
     pub(crate) unplanned: Vec<(BlockId, String)>,
     /// Number of records in the batch of the checkpoint, if the log still has its plan.
     pub(crate) saved_records: u64,
-    pub(crate) traces: Traces,
 }
 
 impl Journal {
-    /// Reads the log up to its valid end, which is P.
+    /// Reads the log up to its valid end, which is P. `task_traces` are those of the task log, which goes further back.
     ///
     /// # Errors
     /// Fails if the log is corrupt or does not continue from the checkpoint, or if the program has changed in a way that
@@ -74,24 +74,32 @@ impl Journal {
         mut manifest: Manifest,
         parts: &GraphParts,
         settings: &Settings,
-        directory: String,
+        directory: &Directory,
+        task_traces: Traces,
         runtime: &Runtime,
     ) -> Result<(Journal, Found)> {
         let mut state = LogState::default();
         log.recover(&mut |at, entry| state.read(at, entry, manifest.batch, manifest.log))?;
         state.check_end()?;
         fail::fail_point!("recovery-log-read");
+        if manifest.parser.is_none() || manifest.has_older_rows.is_none() {
+            let stored = millpond_state::Manifest::decode(&directory.snapshots.manifest(manifest.batch.as_ms())?)?;
+            state.traces.then(task_traces).settle(&mut manifest, &stored.operators);
+        }
+        let directory = directory.name();
         rules::check_plans(&directory, &manifest, state.plans.iter())?;
-        state.plans.iter().try_for_each(|plan| plan_rules::of(plan).map(drop))?;
 
         let (absent, was_renamed) = apply_program(&mut manifest, &mut state, parts, settings)?;
-        let LogState { plans, runs, introduced, unplanned, saved_records, traces, .. } = state;
+        let LogState { plans, runs, introduced, unplanned, saved_records, .. } = state;
         let mut run = [0; 16];
         runtime.random(&mut run)?;
 
-        for (table, source) in parts.fingerprint.late_tables(&manifest.fingerprint, Routes::of(parts).shuffles) {
-            let detail = format!("the new table `{table}` lacks the rows that `{source}` has read already");
-            parts.doubts.at(table).raise(Doubt::INCOMPLETE_TABLE, 1, detail)?;
+        let late = parts.fingerprint.late_tables(&manifest.fingerprint, Routes::of(parts).shuffles);
+        if let Some((table, source)) = late.into_iter().next().filter(|_| !parts.accepts_change()) {
+            return Err(Error::configuration(format!(
+                "the new table `{table}` would lack the rows that `{source}` has read already. Give the table a source with a new name, \
+                 or accept that for this start: accept_changed_program() {ON_THE_BUILDER}"
+            )));
         }
         parts.fills.iter().try_for_each(|fill| fill.compare(&manifest.fingerprint, parts))?;
         parts.compare_views(&manifest.fingerprint)?;
@@ -112,7 +120,7 @@ impl Journal {
             directory,
             manifest,
         };
-        Ok((journal, Found { introduced, unplanned, saved_records, traces }))
+        Ok((journal, Found { introduced, unplanned, saved_records }))
     }
 
     /// Logs the id of this start. From then on, a copy of the directory can detect that this one has run (H2).
@@ -308,8 +316,7 @@ pub(super) fn apply_program(
     };
     names.check()?;
     let mut was_renamed = names.apply(manifest, state);
-    let mut absent = names.absent(manifest, state)?;
-    absent.sinks.retain(|sink| sink.name != additions::NAME);
+    let absent = names.absent(manifest, state)?;
     was_renamed |= leave_relays(manifest, parts)?;
     if parts.is_divided {
         let stored = Routes::stored(manifest)?;
@@ -318,11 +325,10 @@ pub(super) fn apply_program(
             stored.check_keys(&manifest.fingerprint, &|name| names.renamed(name), parts)?;
         }
         was_renamed |= stored.first_names != parts.first_names;
-        absent.sinks.retain(|sink| sink.name != routes::NAME);
         let mut routes = Routes::of(parts);
         routes.step_changes = stored.step_changes + u64::from(stored.with_other_steps(parts).next().is_some());
         was_renamed |= routes.step_changes > stored.step_changes;
-        absent.sinks.push(routes.entry());
+        manifest.routes = Some(routes.encode());
     }
     let every_batch = parts.needs_every_batch || parts.longest_slide_ms > 0;
     let stretches = state.plans.iter().filter(|plan| every_batch && plan.first < plan.last);
@@ -341,11 +347,16 @@ fn leave_relays(manifest: &mut Manifest, parts: &GraphParts) -> Result<bool> {
     };
     let mut has_changed = false;
     for source in manifest.sources.iter_mut().filter(|source| has_left(&source.name)) {
-        if let Some(one) = source.positions.take().into_iter().flatten().find(|one| !one.is_answer()) {
-            let detail = format!("its records have gone through partition {}", one.partition);
-            parts.doubts.at(&*source.name).raise(Doubt::CHANGED_RELAY, 1, detail)?;
-            has_changed = true;
+        let has_read = source.positions.take().into_iter().flatten().any(|one| !one.is_answer());
+        if has_read && !parts.accepts_change() {
+            return Err(Error::configuration(format!(
+                "source `{}` has read its records from a Kafka topic, and no longer does. Records that wait there would be lost, and a \
+                 receiver would begin anew. Keep `through` with that topic, or accept the loss for this start: \
+                 accept_changed_program() {ON_THE_BUILDER}",
+                source.name
+            )));
         }
+        has_changed |= has_read;
     }
     Ok(has_changed)
 }

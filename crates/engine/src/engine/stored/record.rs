@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 
 use super::names::batch_of;
 use crate::answers::{Answers, Pieces};
+use crate::engine::legacy;
 use millpond_connector::bytes::{Reader, Writer};
 use millpond_connector::cluster::{Task, TaskLog};
 use millpond_connector::error::{Error, Result};
@@ -11,13 +12,9 @@ use millpond_connector::log::{BatchPlan, LogEntry};
 use millpond_connector::sink::Records;
 use millpond_connector::time::BatchTime;
 
-/// Version 1 had no epoch, committed batch or digest. Only a record with a successor has version 3, so that older programs can run
-/// beside this one.
-const VERSION: u32 = 4;
+const VERSION: u32 = 5;
 /// The version of a record that is only a piece of the answers for the next plan.
 const PIECE_VERSION: u32 = 4;
-/// The version of a record with a successor. It stays when [`VERSION`] rises.
-const SEAL_VERSION: u32 = 3;
 
 /// What a process tells its successors. Each record contains everything but the plans, so the newest one is enough.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -62,49 +59,46 @@ impl TaskRecord {
 
     pub(crate) fn encode(&self) -> Vec<u8> {
         let mut out = Writer::new();
-        out.u32(if self.successor.is_some() { SEAL_VERSION } else { 2 });
+        out.u32(VERSION);
         out.fixed(&self.deployment);
         out.fixed(&self.run);
         out.u64(self.epoch);
         out.u64(self.committed.as_ms());
         out.u64(self.digest);
         out.list(&self.checkpoints, |out, name| out.text(name));
-        self.successor.iter().for_each(|successor| out.text(successor));
-        if let Some(plan) = &self.plan {
-            out.rest(&LogEntry::Plan(plan.clone()).encode());
+        out.list(self.successor.as_slice(), |out, successor| out.text(successor));
+        if let Some(plan) = self.plan.clone().map(LogEntry::Plan) {
+            out.u8(plan.kind());
+            out.rest(&plan.encode());
         }
         out.into_bytes()
     }
 
     pub(crate) fn decode(bytes: &[u8]) -> Result<TaskRecord> {
         let mut bytes = Reader::new("a record of the task log", bytes);
-        let version = bytes.u32()?;
-        if !(1..=VERSION).contains(&version) {
-            return Err(bytes.unknown("version", version));
+        match bytes.u32()? {
+            VERSION => Ok(TaskRecord {
+                deployment: bytes.fixed()?,
+                run: bytes.fixed()?,
+                epoch: bytes.u64()?,
+                committed: BatchTime::from_ms(bytes.u64()?),
+                digest: bytes.u64()?,
+                checkpoints: bytes.list(Reader::text)?,
+                successor: bytes.optional(Reader::text)?,
+                plan: bytes.rest().split_first().map_or(Ok(None), |(kind, plan)| decode_plan(*kind, plan))?,
+                answers: Answers::default(),
+            }),
+            version @ 1..=3 => legacy::task_record::read(version, &mut bytes),
+            version => Err(bytes.unknown("version", version)),
         }
-        let (deployment, run) = (bytes.fixed()?, bytes.fixed()?);
-        let (epoch, committed, digest) =
-            if version == 1 { (0, 0, 0) } else { (bytes.u64()?, bytes.u64()?, bytes.u64()?) };
-        let checkpoints = bytes.list(Reader::text)?;
-        let successor = (version == SEAL_VERSION).then(|| bytes.text()).transpose()?;
-        let plan = match bytes.rest() {
-            [] => None,
-            rest => match LogEntry::decode(PLAN, rest)? {
-                LogEntry::Plan(plan) => Some(plan),
-                _ => None,
-            },
-        };
-        Ok(TaskRecord {
-            deployment,
-            run,
-            epoch,
-            committed: BatchTime::from_ms(committed),
-            digest,
-            checkpoints,
-            successor,
-            plan,
-            answers: Answers::default(),
-        })
+    }
+}
+
+/// Decodes the log entry at the end of a record.
+pub(crate) fn decode_plan(kind: u8, bytes: &[u8]) -> Result<Option<BatchPlan>> {
+    match LogEntry::decode(kind, bytes)? {
+        LogEntry::Plan(plan) => Ok(Some(plan)),
+        _ => Err(Reader::new("a record of the task log", bytes).broken("it ends with another entry than a plan")),
     }
 }
 
@@ -125,9 +119,6 @@ impl RecordReader {
         Ok(None)
     }
 }
-
-/// The kind of [`LogEntry::Plan`].
-const PLAN: u8 = 2;
 
 /// What the task log contains.
 #[derive(Debug, Default)]
@@ -221,8 +212,8 @@ mod tests {
         let plan = |ms| BatchPlan {
             first: BatchTime::from_ms(ms),
             last: BatchTime::from_ms(ms),
-            sources: Vec::new(),
             chain: ms + 1,
+            ..BatchPlan::default()
         };
         TaskRecord {
             deployment: [1; 16],

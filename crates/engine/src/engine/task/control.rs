@@ -8,7 +8,6 @@ use crate::engine::base::actor::Runtime;
 use crate::fork::ForkMutex;
 use crate::orders::GivenOrder;
 use millpond_connector::cluster::MemberLog;
-use millpond_connector::rules::Rules;
 
 /// What to do with a task. While the task has a thread, its goal only moves down this list.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
@@ -93,10 +92,6 @@ impl Control {
 
     pub(crate) fn lock(&self) -> MutexGuard<'_, ControlState> {
         self.state.lock()
-    }
-
-    pub(crate) fn rules(&self) -> Rules {
-        Rules::NEWEST
     }
 
     /// Ends the id of a run with a hash of the program's version, so that each record says which version has written it.

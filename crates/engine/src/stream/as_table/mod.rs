@@ -132,7 +132,7 @@ impl<'g, K: Key, R: Value> MaterializedTable<'g, K, R> {
             let (of_rows, of_streams) = (edits.lineage.sources.clone(), Default::default());
             parts.tables.push(TableJoins {
                 name: name.clone(),
-                waiting: Waiting::UnlessAligned,
+                waiting: Waiting::Always,
                 is_joined_by_time: false,
                 in_source: None,
                 of_rows,
@@ -199,7 +199,7 @@ impl<'g, K: Key, R: Value> MaterializedTable<'g, K, R> {
         stream.in_scope(Scope::WholeKeys)
     }
 
-    /// Makes joins wait until the table is loaded even with `align_sources`, which otherwise orders rows and records by their timestamps.
+    /// Makes joins wait until the table is loaded, also with `align_sources`. This is the default.
     ///
     /// ```
     /// # fn f(merchants: millpond::MaterializedTable<'_, u64, String>) {

@@ -12,7 +12,7 @@ use super::readers::Versions;
 use super::times::{StoredRemovals, Version};
 use crate::rdd::{Key, Value};
 use crate::stream::state::{REMOVALS, Stateful};
-use crate::stream::{BatchRun, DStream, Waiting};
+use crate::stream::{BatchRun, DStream};
 
 /// Returns the time before which a table has brought all its versions, with those of this batch. It is 0 while that is unknown.
 pub(in crate::stream) type CompleteUntil = Box<dyn Fn(&BatchRun) -> Result<u64> + Send + Sync>;
@@ -158,9 +158,6 @@ impl<'g, K: Key, R: Value> MaterializedTable<'g, K, R> {
             let table = &mut parts.tables[self.number];
             table.of_streams.extend(&records.lineage.sources);
             table.is_joined_by_time = true;
-            if table.waiting == Waiting::UnlessAligned {
-                table.waiting = Waiting::Always;
-            }
         });
         let ((mut versions, fill), outside) = (self.reader("versions", Versions), self.place.graph.outside());
         // A later join holds back the records, and not the rows that they have found here.

@@ -112,7 +112,9 @@ impl World {
         let plan = source.plan(&request(time_ms)).unwrap();
         let time = BatchTime::from_ms(time_ms);
         let sources = vec![SourcePlan { source: "test".into(), plan: plan.clone() }];
-        self.log.append(&LogEntry::Plan(BatchPlan { first: time, last: time, sources, chain: 0 })).unwrap();
+        self.log
+            .append(&LogEntry::Plan(BatchPlan { first: time, last: time, sources, ..BatchPlan::default() }))
+            .unwrap();
         plan
     }
 

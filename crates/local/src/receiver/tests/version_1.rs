@@ -21,7 +21,7 @@ fn log_plan(world: &World, block: BlockId, records: u8, partition: &str, positio
     };
     let time = BatchTime::from_ms(1000);
     let sources = vec![SourcePlan { source: "test".into(), plan: plan.clone() }];
-    world.log.append(&LogEntry::Plan(BatchPlan { first: time, last: time, sources, chain: 0 })).unwrap();
+    world.log.append(&LogEntry::Plan(BatchPlan { first: time, last: time, sources, ..BatchPlan::default() })).unwrap();
     plan
 }
 

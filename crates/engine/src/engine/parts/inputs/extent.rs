@@ -5,7 +5,6 @@ use std::task::Waker;
 use super::{Inputs, PlanLimits, UnloggedPlan};
 use crate::engine::base::missed::Extent;
 use crate::engine::base::pace::last_of;
-use crate::engine::base::plan_rules;
 use crate::stream::AnySource;
 use millpond_connector::error::{Error, Result};
 use millpond_connector::source::{PlanRequest, Replay};
@@ -65,7 +64,7 @@ impl Inputs {
                 span_ms = span_ms.max(left_ms.unwrap_or(to_ms).saturating_sub(*since_ms));
             }
         }
-        plan.tables.extend((span_ms >= 2 * interval_ms).then(|| (plan_rules::SPAN.into(), span_ms)));
+        plan.span_ms = (span_ms >= 2 * interval_ms).then_some(span_ms);
     }
 
     /// Returns whether no source has anything for a batch. Those that log their records get the waker `of_logged`.

@@ -186,9 +186,8 @@ impl<'a> Opening<'a> {
         for entry in &mut parts.sinks {
             let start = SinkStart {
                 run: *run,
-                shared: parts.shared_by_sinks.clone(),
                 buffer_bytes: self.settings.limits.output,
-                ..fit::sink_start(&entry.name, &self.settings.application, stored, self.path)
+                ..fit::sink_start(&entry.name, &self.settings.application, stored, self.path, &parts.shared_by_sinks)
             };
             fit::read_cursor(entry, &start, &parts.doubts)?;
         }

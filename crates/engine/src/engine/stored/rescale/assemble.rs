@@ -9,9 +9,8 @@ use millpond_wal::durable::delete;
 
 use super::shares::{self, Heirs, Shards, base_of, heirs_of, shards_of, tasks_with};
 use super::{OldTask, Predecessor, Program};
-use crate::engine::base::input_rules;
 use crate::engine::base::manifest::Manifest;
-use crate::engine::base::routes::{self, Routes};
+use crate::engine::base::routes::Routes;
 use crate::engine::base::settings::{SHARDS, Settings};
 use crate::engine::stored::checkpoints::Checkpoints;
 use crate::engine::stored::fit;
@@ -20,7 +19,6 @@ use crate::stream::{
 };
 use millpond_connector::cluster::{Shuffled, Task, TaskStorage};
 use millpond_connector::codec;
-use millpond_connector::doubt::Doubt;
 use millpond_connector::error::{Error, Result};
 use millpond_connector::guard::{self, Place};
 use millpond_connector::remedy::Term;
@@ -104,7 +102,7 @@ impl Assembly<'_> {
                 let old = &self.old[number as usize].manifest;
                 Parent {
                     share: heirs.share(number, before),
-                    clock_ms: clock_ms(old, old.sink(routes::NAME).is_some()),
+                    clock_ms: clock_ms(old, old.routes.is_some()),
                     reader: readers.get(&number).filter(|_| place > 0),
                 }
             };
@@ -233,10 +231,7 @@ impl Assembly<'_> {
             true => parts.fingerprint.clone(),
             false => first.fingerprint.renamed(&|stored| routes.name_in(parts, stored)).placed_like(&parts.fingerprint),
         };
-        let mut accumulators = if task.number == 0 { shares::accumulators(self.old) } else { BTreeMap::new() };
-        if parts.on_input_rules.is_some() || first.accumulators.contains_key(input_rules::NAME) {
-            accumulators.insert(input_rules::NAME.into(), self.old[self.with_shards().start as usize].input_rules);
-        }
+        let accumulators = if task.number == 0 { shares::accumulators(self.old) } else { BTreeMap::new() };
         Ok(Manifest {
             application: task.id(),
             deployment: self.predecessor.deployment(task, first.deployment),
@@ -251,6 +246,10 @@ impl Assembly<'_> {
             sinks: Vec::new(),
             sources: shares::positions(self.old, parts)?,
             accumulators,
+            routes: None,
+            additions: None,
+            parser: first.parser,
+            has_older_rows: Some(self.old.iter().any(|old| old.manifest.has_older_rows != Some(false))),
         })
     }
 }
@@ -285,9 +284,16 @@ pub(super) fn check_in_flight(
             )));
         }
     }
-    for inbox in routes.with_other_steps(parts) {
-        let detail = "records of the old application wait in the shuffle";
-        parts.doubts.at(&*inbox.shuffle).raise(Doubt::CHANGED_STEPS, has_records(inbox)?.into(), detail)?;
+    for inbox in routes.with_other_steps(parts).filter(|_| !parts.accepts_change()) {
+        if has_records(inbox)? {
+            return Err(Error::configuration(format!(
+                "the steps before or after shuffle `{}` have changed, but records of the old application wait in it, and could get a step \
+                 twice or not at all. Run the old application with {} until they are through, and stop it again; or accept that for this \
+                 start: accept_changed_program()",
+                inbox.shuffle,
+                Term(".draining()", "draining=True")
+            )));
+        }
     }
     let mut bytes = 0;
     parts.inboxes.iter().try_for_each(|inbox| {

@@ -54,8 +54,6 @@ struct OldTask {
     checkpoint: Stored,
     manifest: Manifest,
     is_sealed: bool,
-    /// What its checkpoint has recorded as the rules of its input, or would record.
-    input_rules: i64,
 }
 
 /// The program of a new task.
@@ -89,6 +87,11 @@ impl Predecessor {
             sinks,
             sealed: Mutex::default(),
         }
+    }
+
+    /// Returns its id, and its number of tasks.
+    pub(crate) fn size(&self) -> (&str, u32) {
+        (&self.application, self.storage.count)
     }
 
     /// Returns the deployment of a task that continues old ones, of which `first` is the first one's. Its first half says what it

@@ -11,8 +11,9 @@ use millpond_connector::error::{Error, ErrorKind, Result};
 
 use super::assemble::IN_FLIGHT_LIMIT_BYTES;
 use super::{OldTask, seal};
-use crate::engine::base::manifest::Manifest;
+use crate::engine::base::manifest::{Manifest, PARSER};
 use crate::engine::base::routes::Routes;
+use crate::engine::legacy;
 use crate::engine::stored::checkpoints::Checkpoints;
 use crate::engine::stored::record::TaskHistory;
 
@@ -65,7 +66,7 @@ pub fn save_cluster(cluster: &ClusterStorage, application: &str, name: &str) -> 
             [shuffle.as_bytes(), &record.key, &record.value].iter().for_each(|part| out.bytes(part))
         });
         write(format!("{prefix}shuffled-{}", old.task.number).into(), out)?;
-        saved.push((old.task.id(), files.duplicate(&old.checkpoint, &prefix)?, old.input_rules));
+        saved.push((old.task.id(), files.duplicate(&old.checkpoint, &prefix)?, old.manifest.parser));
     }
     if look()?.iter().zip(&all).any(|(now, before)| now.checkpoint != before.checkpoint) {
         return Err(Error::new(
@@ -74,10 +75,10 @@ pub fn save_cluster(cluster: &ClusterStorage, application: &str, name: &str) -> 
         ));
     }
     let mut out = Writer::new();
-    out.list(&saved, |out, (task, checkpoint, rules)| {
+    out.list(&saved, |out, (task, checkpoint, parser)| {
         out.text(task);
         out.text(checkpoint);
-        out.u64(*rules as u64);
+        out.u64(parser.unwrap_or(PARSER).into());
     });
     write(list, out)
 }
@@ -106,18 +107,12 @@ fn read<T>(
 pub(super) fn look(storage: &TaskStorage, name: &str, successor: &str) -> Result<OldTask> {
     let tasks = read(storage, name, "tasks", |reader| Ok((reader.text()?, (reader.text()?, reader.u64()? as i64))))?;
     let other = || Error::configuration(format!("savepoint `{name}` does not have {}", storage.task));
-    let (checkpoint, input_rules) = BTreeMap::from_iter(tasks).remove(&storage.task.id()).ok_or_else(other)?;
+    let (checkpoint, parser) = BTreeMap::from_iter(tasks).remove(&storage.task.id()).ok_or_else(other)?;
     let checkpoint = Checkpoints::new(&storage.checkpoints).find(&checkpoint)?;
     let is_sealed = seal::newest(storage, &TaskHistory::read(&*storage.log)?, successor)?.successor.is_some();
-    let manifest = Manifest::decode(&checkpoint.manifest.meta)?;
-    Ok(OldTask {
-        task: storage.task.clone(),
-        savepoint: Some(name.into()),
-        checkpoint,
-        manifest,
-        is_sealed,
-        input_rules,
-    })
+    let mut manifest = Manifest::decode(&checkpoint.manifest.meta)?;
+    manifest.parser.get_or_insert(legacy::manifest::parser(parser));
+    Ok(OldTask { task: storage.task.clone(), savepoint: Some(name.into()), checkpoint, manifest, is_sealed })
 }
 
 impl OldTask {

@@ -5,8 +5,8 @@
 use std::path::Path;
 
 use super::OldTask;
-use crate::engine::base::input_rules::Traces;
 use crate::engine::base::manifest::Manifest;
+use crate::engine::legacy::heritage::Traces;
 use crate::engine::stored::checkpoints::Checkpoints;
 use crate::engine::stored::fit;
 use crate::engine::stored::names::batch_of;
@@ -30,7 +30,10 @@ pub(super) fn look(storage: &TaskStorage, successor: &str) -> Result<OldTask> {
 /// # Errors
 /// [`ErrorKind::Retry`] if another process seals it at the same time.
 pub(super) fn seal(storage: &TaskStorage, seen: &OldTask, successor: &str) -> Result<OldTask> {
-    let start = SinkStart { run: RUN, ..fit::sink_start(SINK, &storage.task.id(), &seen.manifest, Path::new("")) };
+    let start = SinkStart {
+        run: RUN,
+        ..fit::sink_start(SINK, &storage.task.id(), &seen.manifest, Path::new(""), &Default::default())
+    };
     let mut sink = storage.log.sink();
     sink.read_cursor(&start)?;
     let cursor = sink.fence(&start)?.ok_or_else(|| has_not_run(storage))?;
@@ -71,15 +74,14 @@ fn ended(storage: &TaskStorage, history: TaskHistory, successor: &str) -> Result
         )));
     };
     let checkpoint = Checkpoints::new(&storage.checkpoints).find(name)?;
-    let manifest = Manifest::decode(&checkpoint.manifest.meta)?;
-    let input_rules = Traces::of_checkpoint(&manifest, &checkpoint.manifest.operators).then(&traces).entry(&manifest);
+    let mut manifest = Manifest::decode(&checkpoint.manifest.meta)?;
+    traces.settle(&mut manifest, &checkpoint.manifest.operators);
     Ok((
         OldTask {
             task: storage.task.clone(),
             savepoint: None,
             checkpoint,
             manifest,
-            input_rules,
             is_sealed: newest.successor.is_some(),
         },
         newest,

@@ -7,7 +7,7 @@ use millpond_connector::cluster::Task;
 use millpond_connector::doubt::Doubts;
 use millpond_connector::error::{Error, Result};
 use millpond_connector::guard::Place;
-use millpond_connector::sink::{Shared, SinkStart};
+use millpond_connector::sink::Shared;
 
 use super::{OldTask, Predecessor};
 use crate::engine::base::manifest::Manifest;
@@ -25,15 +25,14 @@ pub(crate) struct NewSinks {
 impl NewSinks {
     pub(crate) fn take(task: &Task, parts: &mut GraphParts) -> Self {
         let (entries, doubts) = (std::mem::take(&mut parts.sinks), parts.doubts.clone());
-        NewSinks { task: task.clone(), entries, shared: Arc::default(), doubts }
+        NewSinks { task: task.clone(), entries, shared: parts.shared_by_sinks.clone(), doubts }
     }
 
     /// Fails if a sink would refuse the start of its task, or has a cursor whose deployment is not `is_own`. Otherwise closes them.
     pub(crate) fn check(&mut self, stored: &Manifest, is_own: &dyn Fn([u8; 16]) -> bool, scratch: &Path) -> Result<()> {
         for entry in &mut self.entries {
             let name = entry.name.clone();
-            let start =
-                SinkStart { shared: self.shared.clone(), ..fit::sink_start(&name, &self.task.id(), stored, scratch) };
+            let start = fit::sink_start(&name, &self.task.id(), stored, scratch, &self.shared);
             let cursor = fit::read_cursor(entry, &start, &self.doubts)?;
             if cursor.is_some_and(|cursor| !is_own(cursor.deployment)) {
                 return Err(Error::configuration(format!(

@@ -1,0 +1,5 @@
+//! Translates what earlier releases have stored (docs/formats.md, "Earlier layouts").
+
+pub(crate) mod heritage;
+pub(crate) mod manifest;
+pub(crate) mod task_record;
