@@ -31,7 +31,7 @@ def watched(**settings):
 
 
 def test_timeouts_do_not_overtake_the_pushes_that_open_calls_hold_back(tmp_path):
-    app, channel, is_back = watched(edition=2)
+    app, channel, is_back = watched()
     with app.start() as running:
         for beat in range(1, 1000):
             if beat == 50:
@@ -40,32 +40,19 @@ def test_timeouts_do_not_overtake_the_pushes_that_open_calls_hold_back(tmp_path)
             if len(lines_in(tmp_path / "out")) > 60:
                 break
             time.sleep(0.1)
-        assert (lines_in(tmp_path / "alarms"), running.doubts()) == ([], [])
+        assert lines_in(tmp_path / "alarms") == []
         wait(running, "the timeout of a device that is silent", lambda: lines_in(tmp_path / "alarms"))
     assert lines_in(tmp_path / "out") == [str(number) for number in range(1, beat + 1)]
 
 
-@pytest.mark.parametrize("edition", [None, 2])
-def test_overtaken_input(tmp_path, edition):
-    app, channel, is_back = watched(edition=edition)
-    if edition:
-        app.allow("overtaken_input", "mail")
-    with app.start() as running:
-        try:
-            until("the timeout", lambda: channel.push_blocking(("pump", 1)) or time.sleep(0.1) or lines_in(tmp_path / "alarms"))
-            assert [(doubt.doubt, doubt.place) for doubt in running.doubts()] == [("overtaken_input", "mail")]
-        finally:
-            is_back.set()
-
-
 def test_pushes_that_open_calls_hold_back_keep_their_time_through_a_stop(tmp_path):
-    app, channel, _ = watched(edition=2, graceful_stop_timeout=4)
+    app, channel, _ = watched(graceful_stop_timeout=4)
     with app.start():
         for beat in range(1, 41):
             channel.push_blocking(("pump", beat))
             time.sleep(0.1)
     assert lines_in(tmp_path / "alarms") == []
-    app, _, is_back = watched(edition=2)
+    app, _, is_back = watched()
     is_back.set()
     with app.start() as running:
         wait(running, "all mails", lambda: len(lines_in(tmp_path / "out")) == 40 and lines_in(tmp_path / "alarms"))
@@ -74,7 +61,7 @@ def test_pushes_that_open_calls_hold_back_keep_their_time_through_a_stop(tmp_pat
 
 @pytest.mark.parametrize("counts_batches", [False, True])
 def test_outcomes_are_committed_while_batch_time_waits(tmp_path, counts_batches):
-    app, channel, orders = application(edition=2)
+    app, channel, orders = application()
 
     async def charge(call):
         await asyncio.sleep(1)
@@ -154,8 +141,7 @@ def test_outcomes_that_wait_for_a_batch_stay_within_their_memory():
 
 def test_what_a_watermark_releases_at_once_waits_on_disk_and_keeps_its_order_and_its_digest(tmp_path):
     def start(megabytes):
-        app, channel, times = application(memory_bytes=megabytes << 20, checkpoint_interval=3600, edition=2)
-        app.allow("late_records", "ordered")
+        app, channel, times = application(memory_bytes=megabytes << 20, checkpoint_interval=3600)
         ordered = times.event_time("time", int, out_of_orderness=1).key_by(lambda _: 0).in_time_order("ordered")
         ordered.flat_map(lambda _: (f"{number:1000}" for number in range(20_000))).sink("out", mp.FileSink("out"))
         return app.start(), channel
@@ -190,7 +176,7 @@ def test_the_limit_of_dead_letters_counts_for_each_interval_of_downtime_or_of_an
     store, topic = Store(), tmp_path.name
 
     def start():
-        app, channel, texts = application(edition=2, task_attempts=1)
+        app, channel, texts = application(task_attempts=1)
         if kind == "topic":
             texts = texts.union(app.source("topic", mp.KafkaSource(brokers, topic), str))
         numbers_of(app, texts, store)
@@ -219,7 +205,7 @@ def test_the_limit_of_dead_letters_counts_for_each_interval_of_downtime_or_of_an
 
 
 def test_a_silence_does_not_raise_the_limit_of_dead_letters():
-    app, channel, texts = application(edition=2, task_attempts=1)
+    app, channel, texts = application(task_attempts=1)
     numbers_of(app, texts, Store())
 
     async def burst():

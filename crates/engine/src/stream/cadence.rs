@@ -16,6 +16,7 @@ pub(crate) struct Cadence {
     pub(crate) schedules: Vec<NextDue>,
     /// One of those ends something by batch time, whether or not its input is held back.
     pub(crate) goes_by_arrival: bool,
+    pub(crate) timed_inputs: Vec<super::TimedInput>,
 }
 
 impl Graph<'_> {

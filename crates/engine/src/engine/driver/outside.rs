@@ -6,7 +6,6 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use crate::engine::stored::journal::when_there_is_room;
-use millpond_connector::doubt::{Doubt, Doubts};
 use millpond_connector::error::{Error, Result};
 use millpond_connector::guard::{self, Place};
 use millpond_connector::source::Replay;
@@ -40,8 +39,8 @@ pub(super) struct Contacts {
     pub(super) added: Arc<[String]>,
     /// The program has timers, timeouts or windows by batch time.
     pub(super) goes_by_arrival: bool,
-    /// Whether batch time waits, and the operator whose open calls hold back records that have arrived for those.
-    overtaking: Option<(bool, Doubts)>,
+    /// Batch time waits, because open calls hold back records that have arrived for those.
+    holds_time: bool,
 }
 
 impl Contacts {
@@ -61,7 +60,7 @@ impl Contacts {
             has_effects: parts.with_effects.is_some(),
             added: Arc::default(),
             goes_by_arrival: parts.cadence.goes_by_arrival,
-            overtaking: None,
+            holds_time: false,
         }
     }
 
@@ -226,14 +225,9 @@ impl Driver {
 
     /// Holds the sources while too many calls are open. If batch time waits too, only outcomes get batches.
     pub(super) fn hold_for_calls(&mut self) {
-        let full = Vec::from_iter(self.contacts.open_calls().filter(OpenCalls::is_full));
-        self.inputs.is_full = !full.is_empty();
-        let is_overtaken = self.inputs.is_full && self.contacts.goes_by_arrival && self.inputs.have_timed_arrivals();
-        let doubts = &self.reporting.observer.metrics().doubts;
-        let places = full.into_iter().filter(|_| is_overtaken).map(|calls| doubts.at(calls.operator));
-        let places = places.map(|place| (place.prevents(Doubt::OVERTAKEN_INPUT), place));
-        self.contacts.overtaking = places.max_by_key(|(waits, _)| *waits);
-        let waits = matches!(self.contacts.overtaking, Some((true, _)));
+        self.inputs.is_full = self.contacts.open_calls().any(|calls| calls.is_full());
+        let waits = self.inputs.is_full && self.contacts.goes_by_arrival && self.inputs.have_timed_arrivals();
+        self.contacts.holds_time = waits;
         // A batch that takes a whole interval is spent only when no further outcome is in sight.
         let has_work = |calls: OpenCalls| {
             calls.needs_batch || calls.answered > 0 && (self.may_plan_between() || calls.awaited() == 0)
@@ -243,12 +237,8 @@ impl Driver {
 
     /// Returns the time of a batch that must not follow the clock, because it would overtake received records.
     pub(super) fn waiting_time(&self, next: BatchTime) -> Option<BatchTime> {
-        let (waits, place) = self.contacts.overtaking.as_ref()?;
-        if !waits {
-            place.note(Doubt::OVERTAKEN_INPUT, 1, "a batch goes on without the records that wait for open calls");
-            return None;
-        }
-        Some(if self.may_plan_between() { self.machine.planned + Duration::from_millis(1) } else { next })
+        let between = || self.machine.planned + Duration::from_millis(1);
+        self.contacts.holds_time.then(|| if self.may_plan_between() { between() } else { next })
     }
 
     /// Returns when to look at the open calls again.

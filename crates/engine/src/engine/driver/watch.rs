@@ -33,7 +33,10 @@ impl Driver {
         let sources = self.inputs.sources.iter();
         let files =
             sources.filter_map(|source| self.samples.files(source.name(), source.passed_over()?, metrics)).collect();
-        self.reporting.status.update(|shown| (shown.behind, shown.passed_over) = (behind, files));
+        let waits = self.inputs.deadlines.waits(&self.inputs.sources);
+        self.reporting
+            .status
+            .update(|shown| (shown.behind, shown.passed_over, shown.held_timers) = (behind, files, waits));
         self.free_bytes().into_iter().for_each(|bytes| metrics.disk_free(bytes));
         let outage_ms = self.reporting.status.read().outage_ms(now_ms);
         metrics.troubles(outage_ms, self.clock.lead_ms());

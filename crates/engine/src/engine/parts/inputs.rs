@@ -2,6 +2,7 @@
 
 mod align;
 mod catch_up;
+mod deadlines;
 mod extent;
 mod limits;
 mod seek;
@@ -38,6 +39,7 @@ pub(crate) struct Inputs {
     /// Limits the received records that wait for a batch.
     budgets: Budgets,
     holds: Holds,
+    pub(crate) deadlines: deadlines::Deadlines,
     pub(crate) catch_up: catch_up::CatchUp,
     /// Only shuffles are read.
     drains: bool,
@@ -136,6 +138,10 @@ impl Inputs {
             positions: newest_positions(&sources, plans, manifest),
             budgets: holds.budgets(sources.len(), settings.limits.input),
             holds,
+            deadlines: deadlines::Deadlines::new(
+                std::mem::take(&mut parts.cadence.timed_inputs),
+                settings.interval_ms(),
+            ),
             sources,
             catch_up,
             drains: settings.drains,
@@ -183,6 +189,7 @@ impl Inputs {
     pub(crate) fn start(&mut self, blocks: Vec<(BlockId, String)>, context: &SourceContext<'_>) -> Result<()> {
         let SourceContext { settings, log, clock, zero, observer, mailbox, follows } = context;
         self.holds.reset();
+        self.deadlines.reset();
         self.announce_capacity();
         let mut by_source: BTreeMap<String, Vec<BlockId>> = BTreeMap::new();
         for (block, source) in blocks {
@@ -247,6 +254,7 @@ impl Inputs {
         let mut plan = match self.begun.take() {
             Some(begun) => begun,
             None => {
+                self.deadlines.begin(&mut self.sources, until, limits.is_stopping)?;
                 let extent = self.extent(time, until, limits)?;
                 UnloggedPlan { extent, sources: BTreeMap::new(), tables: Vec::new(), elapsed_ms: None, span_ms: None }
             }
@@ -300,7 +308,9 @@ impl Inputs {
                     source.name()
                 )));
             }
+            let records = plan.records;
             sources.insert(number, SourcePlan { source: source.name().to_string(), plan });
+            self.deadlines.planned((number, &mut **source), records, request.max_records)?;
             self.holds.update(&mut self.sources, Moment { batch_ms: extent.last.as_ms(), ..moment });
         }
         // This plan may have ended a load.
@@ -309,6 +319,7 @@ impl Inputs {
             self.holds.surveys.ask(&mut self.sources, moment.now_ms);
         }
         *tables = self.holds.complete(&mut self.sources, extent.last.as_ms());
+        tables.extend(self.deadlines.clocks(extent.last));
         *elapsed_ms = limits.elapsed_ms;
         Ok(())
     }

@@ -101,6 +101,8 @@ pub(crate) struct StatusSnapshot {
     pub(crate) behind: Vec<Behind>,
     /// The sources that pass over files.
     pub(crate) passed_over: Vec<(Arc<str>, PassedOver)>,
+    /// The operators whose timers wait for input that is away, with what that is and since when.
+    pub(crate) held_timers: Vec<(Arc<str>, String, u64)>,
     /// The sink that is at work.
     pub(crate) sink_at_work: AtWork,
     pub(crate) source_at_work: AtWork,
@@ -168,6 +170,7 @@ impl Default for StatusSnapshot {
             overdue: Duration::MAX,
             offset_ms: 0,
             lead_ms: None,
+            held_timers: Vec::new(),
             batch_us: Vec::new(),
             checkpoint_us: Vec::new(),
         }

@@ -1,11 +1,13 @@
 //! `map_with_state`: one call per record, in order, with the state of its key, one call when a key times out, and one for each
 //! of its timers.
 
+mod deadlines;
 mod plain;
 mod state;
 mod timed;
 mod timers;
 
+pub(crate) use deadlines::{TimedInput, clock_name};
 pub use state::State;
 pub(super) use state::{Change, TimerChange};
 pub(super) use timers::FOREVER_MS;
@@ -133,7 +135,7 @@ impl<'g, T: Send + 'static> DStream<'g, T> {
 
     /// Lets the function of the preceding `map_with_state` [set timers](State::set_timer).
     ///
-    /// In each batch, the timers that are due come before the records, in the order of their times. Timers at the same time are
+    /// In each batch, the timers that are due come after the records, in the order of their times. Timers at the same time are
     /// ordered by the encoding of their keys. Each timer fires exactly once, also after downtime. The state stays unless the
     /// function removes it.
     ///
@@ -163,12 +165,10 @@ impl<'g, T: Send + 'static> DStream<'g, T> {
         self.with_timers()
     }
 
-    /// Each timer and timeout gets its own batch, also after downtime or a silence.
+    /// Each timer and timeout gets its own batch, also after downtime or a silence, unless it has to wait for input.
     fn follow_batch_time(&self) {
         self.graph.with_parts(|parts| parts.needs_every_batch = true);
-        if let Some(operator) = self.operator.clone() {
-            self.graph.schedule_by_arrival(Box::new(move |env| operator.due_ms(env)));
-        }
+        self.follow_input();
     }
 
     fn with_timers(self) -> DStream<'g, T> {
@@ -257,6 +257,13 @@ where
         let (opened, env) = (&self.batch.opened, &self.batch.env);
         let timeout_ms = opened.timeout_ms.or(opened.timers.as_ref().map(|_| FOREVER_MS));
         self.batch.is_idle() && self.timers_ms.is_none() && opened.has_nothing_due(partition, timeout_ms, env)
+    }
+}
+
+impl<K, V, S: Value, U, F> MapWithStateRdd<K, V, S, U, F> {
+    /// Returns the time up to which deadlines have passed, if the plan has one.
+    fn passed_ms(&self) -> Option<u64> {
+        deadlines::passed_ms(&self.batch.due.outside, &self.batch.label, &self.batch.env)
     }
 }
 

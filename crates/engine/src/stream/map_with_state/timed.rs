@@ -16,6 +16,8 @@ use millpond_connector::time::BatchTime;
 /// The batch time and the timeout settings.
 struct Clock {
     now_ms: u64,
+    /// The deadlines before this time have passed.
+    passed_ms: u64,
     timeout_ms: u64,
     bucket_ms: u64,
 }
@@ -31,7 +33,7 @@ impl Clock {
     }
 
     fn has_timed_out(&self, updated_ms: u64) -> bool {
-        self.deadline_ms(updated_ms) < self.now_ms
+        self.deadline_ms(updated_ms) < self.passed_ms
     }
 
     fn enter(&self, entries: &mut Entries, updated_ms: u64, key: &[u8]) {
@@ -60,8 +62,10 @@ where
             Error::new(ErrorKind::Restart, format!("the times of `{}` are not open", self.batch.label))
         })?;
         // If the timeout has changed, every key needs a new entry.
-        let (begun, visit_all) = began.header(timeout_ms, self.slide_ms, now_ms);
-        let clock = Clock { now_ms, timeout_ms, bucket_ms: begun.bucket_ms };
+        let passed_ms = self.passed_ms().unwrap_or(now_ms);
+        let (begun, visit_all) = began.header(timeout_ms, self.slide_ms, passed_ms);
+        let passed_ms = passed_ms.max(begun.checked_ms).min(now_ms);
+        let clock = Clock { now_ms, passed_ms, timeout_ms, bucket_ms: begun.bucket_ms };
         let mut new = Vec::new();
         if matches!(began, Resumed::Now) {
             let bucket = clock.bucket(now_ms);
@@ -82,7 +86,7 @@ where
                     clock.enter(&mut entries, now_ms, state.key(slot));
                 }
             }
-            for (bucket, keys) in times.take_due(&begun, now_ms)? {
+            for (bucket, keys) in times.take_due(&begun, passed_ms)? {
                 self.expire(&mut state, &clock, bucket, &keys, &mut entries, output)?;
             }
             if let Some(none) = gathered.take() {
@@ -96,7 +100,7 @@ where
         if visit_all && begun.generation > 0 {
             times.forget_others(begun.generation)?;
         }
-        times.note(RunHeader { checked_ms: now_ms, ..begun });
+        times.note(RunHeader { checked_ms: passed_ms, ..begun });
         Ok((state, Some(times)))
     }
 

@@ -1,5 +1,5 @@
-//! State with timers. Each batch calls the function for the timers that are due, in order, then for the records, and then for
-//! timers whose time had passed when a record set them.
+//! State with timers. Each batch calls the function for its records, which may have arrived before a timer was due, and then for
+//! the timers that are due, in order.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::marker::PhantomData;
@@ -9,7 +9,6 @@ use std::sync::Arc;
 use crate::exec::blame::for_key;
 use crate::stream::outside::json;
 use millpond_connector::codec;
-use millpond_connector::doubt::{Doubt, Doubts};
 use millpond_connector::error::{Error, ErrorKind, Result};
 use millpond_state::{Operator, PartitionGuard, Slot, hash};
 use smallvec::SmallVec;
@@ -118,17 +117,9 @@ impl Timers {
                 (TimerChange::Set(at_ms), Err(place)) => {
                     timers.insert(place, at_ms);
                     // A timer that sets itself again would otherwise run for ever.
-                    if self.held.contains(&at_ms) {
-                        Doubts::here().note(
-                            Doubt::TIMER_BEHIND_BATCHES,
-                            1,
-                            "batch time is ahead of the clock and of a new timer, which waits for the clock",
-                        );
-                    } else if at_ms <= self.now_ms && fired_ms.is_none_or(|fired_ms| at_ms > fired_ms) {
+                    let is_due = at_ms <= self.now_ms && !self.held.contains(&at_ms);
+                    if is_due && fired_ms.is_none_or(|fired_ms| at_ms > fired_ms) {
                         self.due.entry((at_ms, key.clone())).or_default();
-                    } else if !self.held.is_empty() {
-                        let detail = "batch time is ahead of the clock, so a new timer fires early unless it counts from its batch";
-                        Doubts::here().note(Doubt::TIMER_AHEAD_OF_CLOCK, 1, detail);
                     }
                 }
                 (TimerChange::Cancelled(_), Ok(place)) => drop(timers.remove(place)),
@@ -212,8 +203,10 @@ where
         let (mut times, began) = self.batch.opened.times(partition, &self.batch.env)?.ok_or_else(|| {
             Error::new(ErrorKind::Restart, format!("the timers of `{}` are not open", self.batch.label))
         })?;
-        let now_ms = match (self.timers_ms, &began) {
-            (None, _) | (_, Resumed::Now) => self.batch.env.batch.as_ms(),
+        let (batch_ms, passed_ms) = (self.batch.env.batch.as_ms(), self.passed_ms());
+        let now_ms = match (self.timers_ms.or(passed_ms), &began) {
+            (None, _) => batch_ms,
+            (Some(_), Resumed::Now) => passed_ms.unwrap_or(batch_ms),
             (Some(timers_ms), Resumed::Before(begun)) => timers_ms.max(begun.checked_ms),
             (Some(timers_ms), Resumed::Unnoted) => timers_ms,
         };
@@ -226,9 +219,12 @@ where
         let (due, touched) = (BTreeMap::new(), BTreeSet::new());
         let pages = self.batch.keyed.timer_pages.lock(partition, self.batch.env.batch).ok();
         let lead_ms = self.batch.due.outside.occasion().lead_ms.filter(|_| self.timers_ms.is_none());
-        let held =
-            lead_ms.map_or(0..0, |lead_ms| now_ms.saturating_sub(lead_ms) + 1..now_ms.saturating_sub(self.slide_ms));
+        let held = lead_ms
+            .map_or(0..0, |lead_ms| batch_ms.saturating_sub(lead_ms) + 1..batch_ms.saturating_sub(self.slide_ms));
         let mut timers = Timers { rows, pages, due, touched, is_new, now_ms, bucket_ms, held };
+        // Without a clock in the plan, the timers come first, so that ids expire before their records are looked up.
+        let (early, late) = if passed_ms.is_some() { (Some(buckets), None) } else { (None, Some(buckets)) };
+        early.map_or(Ok(()), |buckets| self.call_with_timers(&mut state, &mut timers, buckets, output))?;
         if is_new {
             times.forget_others(begun.generation)?;
             timers.take_all()?;
@@ -236,8 +232,10 @@ where
             times.take_due(&begun, now_ms)?.iter().try_for_each(|(bucket, keys)| timers.take(*bucket, keys))?;
         }
         self.fire(&mut state, &mut timers, true, output)?;
-        self.call_with_timers(&mut state, &mut timers, buckets, output)?;
-        self.fire(&mut state, &mut timers, false, output)?;
+        if let Some(buckets) = late {
+            self.call_with_timers(&mut state, &mut timers, buckets, output)?;
+            self.fire(&mut state, &mut timers, false, output)?;
+        }
         if let Some(snapshots) = &self.batch.snapshots {
             let gathered = self.batch.gathered();
             snapshots.set(partition, gathered.all(&mut state, |state| state)?);

@@ -338,7 +338,6 @@ fn uuid_of(bits: u128) -> String {
 
 /// How far the calls of an operator are.
 pub(crate) struct OpenCalls {
-    pub(crate) operator: Arc<str>,
     /// Those whose outcome is in no batch.
     pub(crate) open: usize,
     /// How many of them have a result.

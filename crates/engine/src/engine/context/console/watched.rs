@@ -109,7 +109,8 @@ impl Application for Watched {
             *ms = ms.saturating_add_signed(shown.offset_ms);
         }
         let Progress { snapshot, committed, planned, .. } = shown.progress;
-        let waits = shown.waits(self.batch_interval_ms.max(SLOW_SINK_MS), now_ms);
+        let waits = shown.waits(self.batch_interval_ms.max(SLOW_SINK_MS), now_ms).into_iter();
+        let waits = waits.map(|(what, since_ms)| ("".into(), what, since_ms)).chain(shown.held_timers.iter().cloned());
         Status {
             application: self.application.clone(),
             phase: phase(&shown),
@@ -132,11 +133,7 @@ impl Application for Watched {
             state: state(&shown),
             event_times: event_times(&newest),
             memory: Memory { used_bytes: shown.progress.state_bytes, limit_bytes: self.memory_limit_bytes },
-            waits: Vec::from_iter(waits.into_iter().map(|(what, since_ms)| Wait {
-                stage: String::new(),
-                what,
-                since_ms,
-            })),
+            waits: waits.map(|(stage, what, since_ms)| Wait { stage: stage.to_string(), what, since_ms }).collect(),
             problems,
             starts: starts(&shown),
             failure: shown.error().map(|error| without_record(&error.to_string())),
