@@ -63,15 +63,6 @@ pub trait Learner<T>: Send + Sync + 'static {
     /// changed while batches must be replayed.
     fn describe(&self) -> String;
 
-    /// Returns the learner for the current batch, if its edition changes a default.
-    #[doc(hidden)]
-    fn with_safe_defaults(&self) -> Option<Self>
-    where
-        Self: Sized,
-    {
-        None
-    }
-
     /// Returns the model before the first batch.
     ///
     /// # Errors

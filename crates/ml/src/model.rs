@@ -5,8 +5,8 @@ use std::sync::Arc;
 
 use millpond::rdd::Value;
 use millpond::stream::GlobalState;
-use millpond::{DStream, Error, Result};
-use millpond_connector::doubt::{Doubt, Doubts};
+use millpond::{DStream, Error, ErrorKind, Result};
+use millpond_connector::doubt::Doubts;
 
 use crate::Learner;
 use crate::learner::{Partition, train_batch};
@@ -45,8 +45,8 @@ impl<M, S> fmt::Debug for Model<'_, M, S> {
 pub trait ModelStream<'g, T> {
     /// Trains one model on all records. It is the state `name`, and learns even if nothing reads it.
     ///
-    /// The accumulator `NAME.refused` counts records that the learner does not accept. `NAME.discarded` counts batches that were
-    /// ignored because they would have made the model infinite or NaN. In a cluster, `gather` or `per_task` must come first.
+    /// A record that the learner does not accept fails, and a batch that would make the model infinite or NaN stops the pipeline.
+    /// In a cluster, `gather` or `per_task` must come first.
     ///
     /// # Errors
     /// A parameter of the learner is invalid.
@@ -73,12 +73,10 @@ impl<'g, T: Send + 'static> ModelStream<'g, T> for DStream<'g, T> {
     fn train<L: Learner<T>>(self, name: &str, learner: L) -> Result<Model<'g, L::Model>> {
         let initial = learner.initial().map_err(|error| error.context(format!("model `{name}`")))?;
         let (description, every_batch) = (learner.describe(), learner.needs_empty_batches());
-        let refused = self.graph().accumulator(&format!("{name}.refused"));
-        let discarded = self.graph().accumulator(&format!("{name}.discarded"));
+        let inherited = self.graph().inherited();
         let (learner, label) = (Arc::new(learner), Arc::<str>::from(name));
         let state = self.global_state(name, &description, initial, move |before, records, time| {
             Doubts::enter(&label);
-            let learner = learner.with_safe_defaults().map_or_else(|| learner.clone(), Arc::new);
             if learner.max_passes() > 1 {
                 records.keep()?;
             }
@@ -89,12 +87,18 @@ impl<'g, T: Send + 'static> ModelStream<'g, T> for DStream<'g, T> {
                     move |partition, chunk| partition.add(&*learner, &*model, chunk),
                 )
             })?;
-            refused.add(trained.refused as i64);
-            let detail = "the learner ignores a record of the wrong length, or with an invalid number";
-            Doubts::here().raise(Doubt::UNLEARNED_RECORDS, trained.refused, detail)?;
+            if inherited.of_batch().is_committed {
+                return Ok(trained.model);
+            }
+            if trained.refused > 0 {
+                let what =
+                    "a record has the wrong number of features, an invalid label, or a number that is not finite";
+                return Err(Error::new(ErrorKind::Program, format!("model `{label}`: {what}. Filter such records")));
+            }
             if trained.is_discarded {
-                discarded.add(1);
-                Doubt::UNLEARNED_BATCH.raise("a batch would make the model infinite or NaN, and is ignored")?;
+                return Err(Error::configuration(format!(
+                    "a batch would make model `{label}` infinite or NaN. Scale the features, or lower the step size"
+                )));
             }
             Ok(trained.model)
         });

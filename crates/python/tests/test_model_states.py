@@ -50,7 +50,7 @@ def keyed(pond):
             pairs.map_with_state("models", function, **options).sink("out", mp.FileSink("out", format="json"))
 
         mp.pickled(cls)
-        return pond(build, edition=2)
+        return pond(build)
 
     return keyed
 

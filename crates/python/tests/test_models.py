@@ -37,7 +37,7 @@ class Service:
     def running(self, deploy, has_sink=True):
         """Ends without a checkpoint, like a kill."""
         app = mp.StreamingContext(
-            "scores", directory=self.place / "pond", edition=2, batch_interval=0.05, checkpoint_interval=3600, task_attempts=1
+            "scores", directory=self.place / "pond", batch_interval=0.05, checkpoint_interval=3600, task_attempts=1
         )
         self.channel = mp.Channel()
         values = app.source("values", self.channel)
@@ -164,7 +164,7 @@ def test_the_second_annotation_chooses_the_frame_and_operators_share_a_model(pon
         values = app.source("values", mp.FileSource("values"), int).map_batches(check, int, model=deploy)
         values.map(lambda model, value: value + model.bit_length(), model=deploy).sink("out", mp.FileSink("out", format="json"))
 
-    assert pond(build, edition=2).feed("values", [10]).tick().crash().tick().output("out") == [13]
+    assert pond(build).feed("values", [10]).tick().crash().tick().output("out") == [13]
 
 
 def test_a_model_is_replaced_in_a_pond(pond):
@@ -173,7 +173,7 @@ def test_a_model_is_replaced_in_a_pond(pond):
     def build(app):
         app.source("values", mp.FileSource("values"), int).map(times, model=deploy).sink("out", mp.FileSink("out", format="json"))
 
-    test = pond(build, edition=2).feed("values", [3]).tick()
+    test = pond(build).feed("values", [3]).tick()
     version = deploy.replace(b"2")
     assert test.feed("values", [3]).tick().crash().tick().output("out")[1:] == [(6, version)]
 

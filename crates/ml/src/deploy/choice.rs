@@ -1,10 +1,11 @@
 //! The files that the program chooses for a batch, besides those in its plan: the initial model, and one in place of a model that fails.
 //! They are logged with the answers of the batch, so a replay needs nothing from the program.
 
-use std::sync::{Arc, Mutex, Weak};
+use std::sync::{Arc, Condvar, Mutex, PoisonError, Weak};
+use std::time::Duration;
 
 use millpond::BatchTime;
-use millpond_connector::rules::Rules;
+use millpond_connector::Inherited;
 
 use super::lock;
 use super::state::{Deployment, version_of};
@@ -16,6 +17,30 @@ pub(super) struct Wishes {
     pub(super) unwanted: Vec<String>,
     /// What this process has deployed last, unless it belongs to a cluster.
     pub(super) newest: Arc<Mutex<Option<Vec<u8>>>>,
+    pub(super) in_use: Arc<InUse>,
+}
+
+/// Maximum time that a replacement waits for the first batch after a start, which finds the stored model.
+const FIRST_BATCH_LIMIT: Duration = Duration::from_secs(5);
+
+/// The file that the next deployment replaces. It is empty for the initial model, and unknown before the first batch.
+#[derive(Default)]
+pub(super) struct InUse(Mutex<Option<Arc<Vec<u8>>>>, Condvar);
+
+impl InUse {
+    pub(super) fn set(&self, file: Option<Arc<Vec<u8>>>) {
+        *lock(&self.0) = file;
+        self.1.notify_all();
+    }
+
+    pub(super) fn is_known(&self) -> bool {
+        lock(&self.0).is_some()
+    }
+
+    pub(super) fn get(&self) -> Option<Arc<Vec<u8>>> {
+        let waited = self.1.wait_timeout_while(lock(&self.0), FIRST_BATCH_LIMIT, |file| file.is_none());
+        waited.unwrap_or_else(PoisonError::into_inner).0.clone()
+    }
 }
 
 /// Remembers the version of the last file, because each batch asks for it.
@@ -34,6 +59,7 @@ impl Versions {
 /// Chooses for one task.
 pub(super) struct Chooser {
     wishes: Wishes,
+    inherited: Arc<Inherited>,
     initial_version: String,
     versions: Versions,
     /// The newest batch that it was asked about.
@@ -41,8 +67,9 @@ pub(super) struct Chooser {
 }
 
 impl Chooser {
-    pub(super) fn new(wishes: Wishes) -> Self {
-        Chooser { initial_version: version_of(&wishes.initial), wishes, versions: Versions::default(), asked: None }
+    pub(super) fn new(wishes: Wishes, inherited: Arc<Inherited>) -> Self {
+        let initial_version = version_of(&wishes.initial);
+        Chooser { initial_version, wishes, inherited, versions: Versions::default(), asked: None }
     }
 
     /// Returns another file for a batch that no sink has. `chosen` is that of its last attempt.
@@ -69,7 +96,7 @@ impl Chooser {
         // A batch that is computed again has failed, so nobody has seen it.
         let may_change = is_unseen || asked == Some(time) || planned.file().is_empty();
         if may_change
-            && (unwanted.contains(&current) || planned.version().is_none() && Rules::of_batch() >= Rules::Third)
+            && (unwanted.contains(&current) || planned.version().is_none() && !self.inherited.of_batch().is_committed)
         {
             return Some(initial.to_vec());
         }

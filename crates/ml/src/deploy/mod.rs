@@ -15,7 +15,6 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use millpond::source::{FedRecord, Pusher, Relay, channel};
 use millpond::stream::GlobalState;
 use millpond::{Error, ErrorKind, Graph, Result};
-use millpond_connector::doubt::{Doubt, Doubts};
 use millpond_connector::remedy::{Term, setting};
 
 use crate::Model;
@@ -174,6 +173,7 @@ impl<M: Deployable> Deploy<M> {
         let (route, state) = add_state(graph, &self.name, self.wishes.clone(), files, self.topic.clone())?;
         *lock(&self.route) = Some(route);
         *lock(&self.wishes.newest) = None;
+        self.wishes.in_use.set(None);
         let (deploy, parsed) = (self.clone(), Mutex::new((self.initial.clone(), Versions::default())));
         let load = move |deployment: &Arc<Deployment>| {
             let (parsed, versions) = &mut *lock(&parsed);
@@ -202,11 +202,11 @@ impl<M: Deployable> Deploy<M> {
     /// The batch whose plan contains the model is the first to use it, for all its records and also in a replay.
     ///
     /// # Errors
-    /// [`ErrorKind::Configuration`] if the file is invalid, does not fit the initial model, or has more than 30 MiB. Nothing has
-    /// changed then. After other errors, such as a stopped context, the model may be deployed or not: call again.
+    /// [`ErrorKind::Configuration`] if the file is invalid, does not fit the initial model or the one in use, or has more than 30 MiB.
+    /// Nothing has changed then. After other errors, such as a stopped context, the model may be deployed or not: call again.
     pub fn replace(&self, file: impl AsRef<[u8]>) -> Result<String> {
         let (file, name) = (file.as_ref(), &self.name);
-        let version = self.parse(file)?.version;
+        let Versioned { model, version } = self.parse(file)?;
         if self.wishes.unwanted.contains(&version) {
             return Err(Error::configuration(format!(
                 "version {version} of model `{name}` is refused, because `instead_of` names it"
@@ -214,6 +214,9 @@ impl<M: Deployable> Deploy<M> {
         }
         let route = lock(&self.route).clone();
         let _sending = lock(&self.sending);
+        if route.is_some() {
+            self.check_against_used(&model)?;
+        }
         let sent = match route {
             Some(Route::Log(pusher)) => Update::pieces(file)
                 .try_for_each(|piece| pusher.push_blocking(piece))
@@ -223,6 +226,9 @@ impl<M: Deployable> Deploy<M> {
             }
             None => Err(Error::new(ErrorKind::Stopped, "it is in no context yet. Call model(graph) in open")),
         };
+        if sent.is_ok() {
+            self.wishes.in_use.set(Some(file.to_vec().into()));
+        }
         sent.map(|()| version).map_err(|error| error.context(format!("cannot replace model `{name}`")))
     }
 
@@ -244,12 +250,21 @@ impl<M: Deployable> Deploy<M> {
 
     /// Reads a model of an earlier program, whose initial model this one's may extend.
     fn stored(&self, file: &[u8], version: &str) -> Result<M> {
-        let initial = &self.initial.model;
-        let fits = |model: M| {
-            model.check_replaces(initial).or_else(|error| initial.check_replaces(&model).or(Err(error))).map(|()| model)
-        };
+        let fits = |model: M| agree(&model, &self.initial.model).map(|()| model);
         let replace = setting("instead_of", format!("{version:?}"));
         M::parse(file).and_then(fits).map_err(|error| error.context(format!("this program cannot use the stored model. Go back to the previous program, or replace it with {replace}")))
+    }
+
+    /// Checks a replacement against the deployed model, whose codes the program may have learned.
+    fn check_against_used(&self, model: &M) -> Result<()> {
+        let Some(file) = self.wishes.in_use.get().filter(|file| !file.is_empty()) else { return Ok(()) };
+        agree(model, &M::parse(&file)?).map_err(|error| {
+            let (name, version) = (&self.name, version_of(&file));
+            Error::configuration(format!(
+                "the file for model `{name}` does not fit version {version}, which it replaces"
+            ))
+            .with_source(error)
+        })
     }
 
     /// Reads a replacement.
@@ -263,6 +278,11 @@ impl<M: Deployable> Deploy<M> {
         let model = M::parse(file).and_then(|model| model.check_replaces(&self.initial.model).map(|()| model));
         Ok(Versioned { model: model.map_err(|error| refused().with_source(error))?, version: version_of(file) })
     }
+}
+
+/// Checks that one of two models extends the other, so that a rollback fits too.
+fn agree<M: Deployable>(new: &M, old: &M) -> Result<()> {
+    new.check_replaces(old).or_else(|error| old.check_replaces(new).or(Err(error)))
 }
 
 /// Adds the source of new models and the state that they change.
@@ -282,14 +302,16 @@ fn add_state<'g>(
         }
         (Some(files), Some(topic)) => {
             let records = graph.source_for_every_task(&of_topic, topic.source());
-            let updates = records.filter_map(move |record| {
-                let skip = |_: &serde_json::Error| {
-                    let detail = format!("the record at offset {} of its topic announces no model", record.offset);
-                    Doubts::here().at(&*label).note(Doubt::UNREADABLE_MODEL, 1, detail);
-                };
-                let stored: Stored = serde_json::from_slice(record.value.as_deref()?).inspect_err(skip).ok()?;
-                (*stored.model == *label).then_some(Update::Stored(stored))
+            let (inherited, model) = (graph.inherited(), label.clone());
+            let announced = records.try_map(move |record| match record.value.as_deref().map(serde_json::from_slice) {
+                Some(Err(_)) if !inherited.of_batch().is_committed => Err(format!(
+                    "the record at offset {} of the topic of model `{model}` announces no model. Let only `replace` write to it",
+                    record.offset
+                )),
+                read => Ok(read.and_then(std::result::Result::<Stored, _>::ok)),
             });
+            let updates =
+                announced.filter_map(move |stored| stored.filter(|of| *of.model == *label).map(Update::Stored));
             (Route::Cluster(files, topic), updates)
         }
         (Some(_), None) => {
@@ -303,14 +325,14 @@ fn add_state<'g>(
     let description =
         format!("deployed model, initially {}{}", version_of(&wishes.initial), if is_stored { ", stored" } else { "" });
     // A larger initial model stays in the program, and an empty file stands for it.
-    let chooser =
-        Mutex::new(Chooser::new(if is_stored { wishes } else { Wishes { initial: Arc::default(), ..wishes } }));
+    let in_use = wishes.in_use.clone();
+    let wishes = if is_stored { wishes } else { Wishes { initial: Arc::default(), ..wishes } };
+    let chooser = Mutex::new(Chooser::new(wishes, graph.inherited()));
     let state =
         updates.global_state(&name.clone(), &description, Deployment::default(), move |before, records, time| {
             let mut updates = records.fold(|_| Vec::new(), |all, chunk| all.extend_from_slice(chunk))?.concat();
             // Files that the same batch replaces are not read, since they may be deleted. Pieces keep their order.
             updates.sort_by_key(|update| std::cmp::Reverse(update.number()));
-            // Their turn has come and gone, so they are not reported as skipped either.
             updates.dedup_by(|update, newest| (Some(before.number + 1)..newest.number()).contains(&update.number()));
             let mut changed: Option<Deployment> = None;
             for update in updates {
@@ -324,6 +346,9 @@ fn add_state<'g>(
                 changed.get_or_insert_with(|| Deployment::clone(before)).choose(file, time);
             }
             files.iter().for_each(|files| files.note_applied(changed.as_ref().unwrap_or(before).number));
+            if changed.as_ref().is_some_and(|new| new.version() != before.version()) || !in_use.is_known() {
+                in_use.set(Some(changed.as_ref().unwrap_or(before).file().clone()));
+            }
             if let Some(new) = changed.as_ref().filter(|new| new.version() != before.version()) {
                 tracing::info!(model = %name, version = new.version(), %time, "first batch with a new model");
             }

@@ -4,7 +4,6 @@ use std::fmt;
 use std::sync::Arc;
 
 use millpond::{BatchTime, Result};
-use millpond_connector::doubt::{Doubt, Doubts};
 use serde::de::value::SeqAccessDeserializer;
 use serde::de::{SeqAccess, Visitor};
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
@@ -74,7 +73,7 @@ impl Deployment {
         self.first_batch_ms.map(BatchTime::from_ms)
     }
 
-    /// Returns the file in use. It is empty while an initial model is not stored, as by earlier releases.
+    /// Returns the file in use. It is empty while an initial model is not stored.
     pub(super) fn file(&self) -> &Arc<Vec<u8>> {
         &self.file.0
     }
@@ -106,11 +105,6 @@ impl Deployment {
                 let file = Bytes(Arc::new(files.read(&stored)?));
                 self.number = stored.number;
                 self.set(stored.version, file, time);
-            }
-            (Update::Stored(Stored { model, number, version, .. }), _) if self.version() != Some(&version) => {
-                let detail =
-                    format!("version {version} is skipped, because its number {number} is not above {}", self.number);
-                Doubts::here().at(model).note(Doubt::SKIPPED_MODEL, 1, detail);
             }
             (Update::Stored(_), _) => {}
         }

@@ -6,7 +6,6 @@ mod seeding;
 use std::time::Duration;
 
 use millpond::Result;
-use millpond_connector::doubt::{Doubt, Doubts};
 use serde::{Deserialize, Serialize};
 
 use crate::vectors::{MAX_NUMBERS, add_scaled, all_finite, all_in_range, hash, require, squared_distance};
@@ -81,7 +80,7 @@ impl KMeans {
     ///
     /// By default, the model has no centers until it has seen 20 points per cluster. It then chooses them by k-means++.
     pub fn new(k: usize, features: usize) -> Self {
-        KMeans { k, features, decay: Decay::None, seed: 0, start: Start::FromData, reseeds: false }
+        KMeans { k, features, decay: Decay::None, seed: 0, start: Start::FromData, reseeds: true }
     }
 
     /// Sets how old points are forgotten. Default: never.
@@ -96,24 +95,25 @@ impl KMeans {
 
     /// Starts from these centers. Each counts as its weight in points.
     pub fn centers(self, centers: Vec<Vec<f64>>, weights: Vec<f64>) -> Self {
-        KMeans { start: Start::Given { centers, weights }, ..self }
+        KMeans { start: Start::Given { centers, weights }, reseeds: false, ..self }
     }
 
     /// Starts from centers with standard normal coordinates, each with this weight.
     pub fn random_centers(self, weight: f64) -> Self {
-        KMeans { start: Start::Random { weight }, ..self }
+        KMeans { start: Start::Random { weight }, reseeds: false, ..self }
     }
 
-    /// Finds clusters that the first points lacked. Edition 2 does this unless you choose the first centers.
+    /// Only moves the first centers, as Spark does. A model whose first centers you have chosen always does that.
     ///
-    /// The model keeps a sample of up to 100 points per cluster, which decays like the weights. It is clustered again when about a tenth
+    /// By default, the model also finds clusters that the first points lacked. It keeps a sample of up to 100 points per cluster,
+    /// which decays like the weights. That is clustered again when about a tenth
     /// of it is new. If that lowers the squared distances by a tenth, each new center takes the number of the nearest old one.
     ///
     /// ```
-    /// let kmeans = millpond_ml::KMeans::new(3, 4).reseed();
+    /// let kmeans = millpond_ml::KMeans::new(3, 4).keep_centers();
     /// ```
-    pub fn reseed(self) -> Self {
-        KMeans { reseeds: true, ..self }
+    pub fn keep_centers(self) -> Self {
+        KMeans { reseeds: false, ..self }
     }
 
     /// Returns the factor for the old weights.
@@ -139,7 +139,7 @@ pub struct Clusters {
     centers: Vec<Vec<f64>>,
     weights: Vec<f64>,
     features: usize,
-    /// The first points, while there are no centers. With `reseed`, a sample of all points from then on.
+    /// The first points, while there are no centers. Without `keep_centers`, a sample of all points from then on.
     waiting: Vec<Vec<f64>>,
     updated_ms: Option<u64>,
 }
@@ -198,7 +198,7 @@ pub struct ClusterSums {
     /// Center after center.
     sums: Vec<f64>,
     counts: Vec<f64>,
-    /// Used while there are no centers, and for `reseed`.
+    /// Used while there are no centers, and for reseeding.
     sample: Sample,
 }
 
@@ -207,18 +207,13 @@ impl<T: Features> Learner<T> for KMeans {
     type Partial = ClusterSums;
 
     fn describe(&self) -> String {
-        let KMeans { k, features, decay, seed, start, reseeds } = self;
-        let reseeds = if *reseeds { ", reseeded" } else { "" };
+        let KMeans { k, features, decay, seed, start, .. } = self;
         let start = match start {
             Start::FromData => "k-means++".to_owned(),
             Start::Random { weight } => format!("random with weight {weight}"),
             Start::Given { centers, weights } => hash(&[centers.concat(), weights.clone()].concat()),
         };
-        format!("k-means, k {k}, {features} features, decay {decay:?}, seed {seed}, centers {start}{reseeds}")
-    }
-
-    fn with_safe_defaults(&self) -> Option<Self> {
-        (matches!(self.start, Start::FromData) && Doubt::MISSED_CLUSTER.is_prevented()).then(|| self.clone().reseed())
+        format!("k-means, k {k}, {features} features, decay {decay:?}, seed {seed}, centers {start}")
     }
 
     fn initial(&self) -> Result<Clusters> {
@@ -234,9 +229,9 @@ impl<T: Features> Learner<T> for KMeans {
             Decay::Factor(factor) => (0.0..=1.0).contains(&factor),
         };
         require(has_decay, format!("the decay is {decay:?}: a half-life must be positive, and a factor 0 to 1"))?;
-        if self.reseeds || matches!(self.start, Start::FromData) {
+        if matches!(self.start, Start::FromData) {
             let advice = format!(
-                "k-means++ is too slow if k * k * features is above {MAX_SEEDING}: call centers() or random_centers(), without reseed()"
+                "k-means++ is too slow if k * k * features is above {MAX_SEEDING}: call centers() or random_centers()"
             );
             require(k.saturating_mul(k * features) <= MAX_SEEDING, advice)?;
         }
@@ -300,9 +295,6 @@ impl<T: Features> Learner<T> for KMeans {
             return Next::Done;
         }
         clusters.weights.iter_mut().for_each(|weight| *weight *= discount);
-        if !self.reseeds && matches!(self.start, Start::FromData) && clusters.lacks_center(&batch.sums, &batch.counts) {
-            Doubts::here().note(Doubt::MISSED_CLUSTER, 1, "new points form a cluster for which KMeans has no center");
-        }
         let new = batch.sums.chunks(clusters.features).zip(batch.counts);
         for ((center, weight), (sum, count)) in clusters.centers.iter_mut().zip(&mut clusters.weights).zip(new) {
             *weight += count;

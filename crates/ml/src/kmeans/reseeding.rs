@@ -47,24 +47,6 @@ impl Clusters {
         placed.iter().for_each(|(_, cluster)| counts[*cluster] += 1.0);
         placed.into_iter().map(|(point, cluster)| (&point[..], self.weights[cluster] / counts[cluster])).collect()
     }
-
-    /// Returns whether the new points of a cluster would gain more from a center of their own than a merge of two others would lose.
-    pub(super) fn lacks_center(&self, sums: &[f64], counts: &[f64]) -> bool {
-        let old = |cluster: usize| (&self.centers[cluster][..], self.weights[cluster]);
-        let new = sums.chunks(self.features).zip(counts).enumerate().filter(|(_, (_, count))| **count > 0.0);
-        let gains = new.map(|(cluster, (sum, count))| {
-            (cluster, loss_of_merge(old(cluster), (&Vec::from_iter(sum.iter().map(|sum| sum / count)), *count)))
-        });
-        let Some((split, gain)) = gains.max_by(|a, b| a.1.total_cmp(&b.1)) else { return false };
-        let others = |end| (0..end).filter(|cluster| *cluster != split);
-        let grown = |cluster| (old(cluster).0, old(cluster).1 + counts[cluster]);
-        others(counts.len()).any(|a| others(a).any(|b| loss_of_merge(grown(a), grown(b)) < gain))
-    }
-}
-
-/// Returns how much the squared distances grow if two clusters with these centers and weights become one.
-fn loss_of_merge(a: (&[f64], f64), b: (&[f64], f64)) -> f64 {
-    a.1 * b.1 / (a.1 + b.1) * squared_distance(a.0, b.0)
 }
 
 /// Returns the weighted sum of the squared distances, and the weight of each center.

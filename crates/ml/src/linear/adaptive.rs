@@ -2,7 +2,6 @@
 
 use millpond::Result;
 use millpond_connector::doubt::{Doubt, Doubts};
-use millpond_connector::rules::Rules;
 use serde::{Deserialize, Serialize};
 
 use super::{LinearModel, Link};
@@ -28,8 +27,8 @@ const DWARFED: f64 = 1000.0;
 
 /// Trains a [`LinearModel`] with one step per record. Features and labels can have any unit and offset.
 ///
-/// The records of a batch are mixed first, so their partitions do not matter. The largest value ever seen sets the scale, so call
-/// [`skip_outliers`](Self::skip_outliers) if features or labels can be wrong by orders of magnitude.
+/// The records of a batch are mixed first, so their partitions do not matter. The largest value sets the scale, so
+/// [outliers](Self::keep_outliers) are skipped.
 ///
 /// ```
 /// use millpond::BatchTime;
@@ -66,7 +65,7 @@ impl Regression {
             step_size: 0.3,
             memory_records: 1_000_000,
             initial: None,
-            skips_outliers: false,
+            skips_outliers: true,
         }
     }
 
@@ -80,7 +79,9 @@ impl Regression {
         Regression { initial: Some(model), ..self }
     }
 
-    /// Does not learn from a record with a value four times as far from the mean as any before, once 30 records are known. Each such
+    /// Learns from every record.
+    ///
+    /// By default, a record is skipped if a value is four times as far from the mean as any before, once 30 records are known. Each such
     /// value widens that range by a tenth, so a lasting change is learned. If an earlier value has spoiled a scale, learning begins
     /// again after a batch of at least 30 records shows it.
     ///
@@ -95,11 +96,11 @@ impl Regression {
     ///     let rents = conformance::train(&learner, initial, millpond::BatchTime::from_ms(1000), &[&flats]).unwrap();
     ///     rents.predict(&[50.0]).map(f64::round)
     /// };
-    /// assert_ne!(rent(Regression::linear(1)), Some(800.0));
-    /// assert_eq!(rent(Regression::linear(1).skip_outliers()), Some(800.0));
+    /// assert_ne!(rent(Regression::linear(1).keep_outliers()), Some(800.0));
+    /// assert_eq!(rent(Regression::linear(1)), Some(800.0));
     /// ```
-    pub fn skip_outliers(self) -> Self {
-        Regression { skips_outliers: true, ..self }
+    pub fn keep_outliers(self) -> Self {
+        Regression { skips_outliers: false, ..self }
     }
 
     /// Maximum change of a standardized weight per record. Default: 0.3.
@@ -196,21 +197,13 @@ impl Column {
         self.squared_gradients = self.squared_gradients * retained + (gradient * gradient + 1e-16);
         self.weight -= step_size * gradient / self.squared_gradients.sqrt();
     }
-
-    /// Averages two columns, of which `other` has this share.
-    fn mix(&mut self, other: &Column, share: f64) {
-        let gap = other.mean - self.mean;
-        self.mean += share * gap;
-        self.variance = (1.0 - share) * (self.variance + share * gap * gap) + share * other.variance;
-        self.max_deviation = self.max_deviation.max(other.max_deviation);
-        self.weight += share * (other.weight - self.weight);
-        self.squared_gradients += share * (other.squared_gradients - self.squared_gradients);
-    }
 }
 
-type Partial = (AdaptiveWeights, f64, Vec<f64>);
+/// The weights, the number of records, and a buffer: the standardized features, and then for each feature and the label the maximum
+/// of the values and that of their negations.
+type Learned = (AdaptiveWeights, f64, Vec<f64>);
 
-fn continued(model: &LinearModel) -> Partial {
+fn continued(model: &LinearModel) -> Learned {
     let mut own = AdaptiveWeights::of(model, model.weights.len()).cloned().unwrap_or_default();
     own.features.resize(model.weights.len(), Column::default());
     (own, 0.0, vec![f64::NEG_INFINITY; 3 * model.weights.len() + 2])
@@ -218,7 +211,7 @@ fn continued(model: &LinearModel) -> Partial {
 
 impl Regression {
     /// Learns records that follow each other in `values`, each with its label at the end.
-    fn learn_mixed(&self, model: &LinearModel, values: &[f64]) -> Partial {
+    fn learn_mixed(&self, model: &LinearModel, values: &[f64]) -> Learned {
         let (mut learned, features) = (continued(model), model.weights.len());
         if model.link == Link::Linear && learned.0.steps == 0.0 {
             learned.0.features.iter_mut().for_each(|column| column.squared_gradients = WEIGHT_INERTIA);
@@ -246,7 +239,7 @@ impl Regression {
     }
 
     #[inline]
-    fn learn(&self, model: &LinearModel, (own, records, buffer): &mut Partial, features: &[f64], label: f64) {
+    fn learn(&self, model: &LinearModel, (own, records, buffer): &mut Learned, features: &[f64], label: f64) {
         let memory = self.memory_records as f64;
         *records += 1.0;
         if self.skips_outliers && own.steps >= USUAL_AFTER.min(memory) {
@@ -273,7 +266,7 @@ impl Regression {
         let error = model.link.predict(sum) - label;
         // The first errors are those of the weights, and a slow intercept would keep them for long.
         let is_early = own.steps < memory.min(SETTLED_AFTER as f64);
-        if !(is_early && model.link == Link::Linear && Rules::of_batch() >= Rules::Third) {
+        if !(is_early && model.link == Link::Linear) {
             own.label.step(error, self.step_size, retained);
         }
         for (column, standardized) in own.features.iter_mut().zip(&*standardized) {
@@ -284,21 +277,15 @@ impl Regression {
 
 impl<X: Features> Learner<Labeled<X>> for Regression {
     type Model = LinearModel;
-    /// The partition's own weights, its number of records, and a buffer: the standardized features, and then for each feature
-    /// and the label the maximum of the values and that of their negations. Without weights, the buffer collects the records for mixing.
-    type Partial = (AdaptiveWeights, f64, Vec<f64>);
+    /// The records for mixing, each with its label at the end.
+    type Partial = Vec<f64>;
 
     fn describe(&self) -> String {
-        let Regression { link, features, step_size, memory_records, initial, skips_outliers } = self;
-        let outliers = if *skips_outliers { ", without outliers" } else { "" };
+        let Regression { link, features, step_size, memory_records, initial, .. } = self;
         let weights = initial.as_ref().map_or_else(|| "0".to_owned(), |model| hash(&model.weights));
         format!(
-            "adaptive regression, {link:?}, {features} features, step {step_size}, memory {memory_records}, weights {weights}{outliers}"
+            "adaptive regression, {link:?}, {features} features, step {step_size}, memory {memory_records}, weights {weights}"
         )
-    }
-
-    fn with_safe_defaults(&self) -> Option<Self> {
-        Doubt::KEPT_OUTLIER.is_prevented().then(|| self.clone().skip_outliers())
     }
 
     fn initial(&self) -> Result<LinearModel> {
@@ -315,34 +302,22 @@ impl<X: Features> Learner<Labeled<X>> for Regression {
         model.accepts(record)
     }
 
-    fn begin(&self, model: &LinearModel, _: Random) -> Self::Partial {
-        if Rules::of_batch() < Rules::Third { continued(model) } else { Default::default() }
+    fn begin(&self, _: &LinearModel, _: Random) -> Vec<f64> {
+        Vec::new()
     }
 
     #[inline]
-    fn add(&self, model: &LinearModel, partial: &mut Self::Partial, record: &Labeled<X>) {
-        if !partial.0.features.is_empty() {
-            return self.learn(model, partial, record.features(), record.label);
-        }
-        partial.2.extend_from_slice(record.features());
-        partial.2.push(record.label);
+    fn add(&self, _: &LinearModel, values: &mut Vec<f64>, record: &Labeled<X>) {
+        values.extend_from_slice(record.features());
+        values.push(record.label);
     }
 
-    fn merge(&self, (first, records, maxima): &mut Self::Partial, (second, more, others): Self::Partial) {
-        if first.features.is_empty() {
-            return maxima.extend(others);
-        }
-        *records += more;
-        maxima.iter_mut().zip(others).for_each(|(maximum, other)| *maximum = maximum.max(other));
-        let share = more / *records;
-        first.features.iter_mut().zip(&second.features).for_each(|(first, second)| first.mix(second, share));
-        first.label.mix(&second.label, share);
-        first.steps += share * (second.steps - first.steps);
+    fn merge(&self, first: &mut Vec<f64>, second: Vec<f64>) {
+        first.extend(second);
     }
 
-    fn apply(&self, model: &mut LinearModel, batch: Self::Partial, _: Pass) -> Next {
-        let (mut learned, records, buffer) =
-            if batch.0.features.is_empty() { self.learn_mixed(model, &batch.2) } else { batch };
+    fn apply(&self, model: &mut LinearModel, batch: Vec<f64>, _: Pass) -> Next {
+        let (mut learned, records, buffer) = self.learn_mixed(model, &batch);
         let label = &learned.label;
         model.intercept = label.mean + label.scale() * label.weight;
         for (weight, column) in model.weights.iter_mut().zip(&learned.features) {
@@ -351,12 +326,10 @@ impl<X: Features> Learner<Labeled<X>> for Regression {
         }
         let ranges = buffer[learned.features.len()..].chunks_exact(2).map(|pair| pair[0] + pair[1]);
         let mut columns = learned.features.iter().chain(std::iter::once(label)).zip(ranges);
-        if records >= USUAL_AFTER && columns.any(|(column, range)| column.is_spoiled(learned.steps, range)) {
-            let doubt = if self.skips_outliers { Doubt::RESET_MODEL } else { Doubt::KEPT_OUTLIER };
-            Doubts::here().note(doubt, 1, "an extreme value has spoiled the scale of a Regression");
-            if self.skips_outliers {
-                learned = AdaptiveWeights::default();
-            }
+        let may_restart = self.skips_outliers && records >= USUAL_AFTER;
+        if may_restart && columns.any(|(column, range)| column.is_spoiled(learned.steps, range)) {
+            Doubts::here().note(Doubt::RESET_MODEL, 1, "an extreme value has spoiled the scale of a Regression");
+            learned = AdaptiveWeights::default();
         }
         model.adaptive = Some(learned);
         Next::Done

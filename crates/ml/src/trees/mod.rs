@@ -10,9 +10,7 @@ use std::collections::BTreeMap;
 use std::fmt;
 
 use millpond::{Error, ErrorKind, Result};
-use millpond_connector::doubt::{Doubt, Doubts};
 use millpond_connector::guard;
-use millpond_connector::rules::Rules;
 
 use crate::Deployable;
 use crate::vectors::{require, sigmoid};
@@ -21,7 +19,7 @@ use tree::Tree;
 /// A model that LightGBM or XGBoost has trained. Every row reaches the same leaves as there.
 ///
 /// It reads LightGBM's text and XGBoost's JSON or UBJSON, all from `save_model`. Pass NaN for a missing value, and the integer code for
-/// a category, or let [`row`](Self::row) do that. A row that is too long fails its batch, and one that is too short is a doubt.
+/// a category, or let [`row`](Self::row) do that. A row of another length fails its record.
 ///
 /// ```
 /// use millpond_ml::{Deployable, Trees};
@@ -147,11 +145,10 @@ impl Trees {
     #[inline]
     fn walk(&self, row: &[f64], mut each: impl FnMut(usize, (u32, f64))) {
         if row.len() != self.feature_count {
-            self.doubt_length(row.len());
+            self.refuse_length(row.len());
         }
         let row = Vec::from_iter(row.iter().map(|value| self.library.read(*value)));
-        let used = if Rules::of_batch() < Rules::Third { self.trees.len() } else { self.used };
-        let mut groups = self.trees[..used].chunks_exact(tree::LANES);
+        let mut groups = self.trees[..self.used].chunks_exact(tree::LANES);
         for group in &mut groups {
             let leaves =
                 Tree::leaves(std::array::from_fn::<_, { tree::LANES }, _>(|lane| &group[lane].0), &row, self.library);
@@ -161,17 +158,11 @@ impl Trees {
     }
 
     #[cold]
-    fn doubt_length(&self, length: usize) {
+    fn refuse_length(&self, length: usize) {
         let what = format!("a row has {length} values, and the model has {} features", self.feature_count);
-        if length < self.feature_count {
-            Doubts::here().note(Doubt::SHORT_ROW, 1, what);
-        } else if Rules::of_batch() >= Rules::Third {
-            assert!(guard::here().is_some(), "{what}");
-            guard::fail(Error::new(
-                ErrorKind::Program,
-                format!("{what}. Pass exactly those, or make the row with `row`"),
-            ));
-        }
+        assert!(guard::here().is_some(), "{what}");
+        let remedy = "Pass exactly those, with NaN for a missing one, or make the row with `row`";
+        guard::fail(Error::new(ErrorKind::Program, format!("{what}. {remedy}")));
     }
 
     fn transform(&self, sums: &mut [f64]) {
@@ -186,7 +177,7 @@ impl Trees {
                 Transform::Softmax => libm::exp(sum - largest),
             };
         }
-        if self.transform == Transform::Sorted && Rules::of_batch() >= Rules::Third {
+        if self.transform == Transform::Sorted {
             sums.sort_by(f64::total_cmp);
         }
         if self.transform == Transform::Softmax {

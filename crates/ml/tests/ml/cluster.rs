@@ -8,7 +8,7 @@ use millpond::cluster_storage::{ClusterStorage, MemoryTasks, Task};
 use millpond::files::MemoryFiles;
 use millpond::prelude::*;
 use millpond::source::{OwnedRecord, PartitionedLog, PartitionedSource, Relay, RelayWriter, Source};
-use millpond::{Builder, ClusterContext, Error, Result, RunningCluster};
+use millpond::{ClusterContext, Error, Result, RunningCluster};
 use millpond_ml::prelude::*;
 use millpond_ml::{Deploy, Deployment};
 use millpond_testkit::Collection;
@@ -73,7 +73,6 @@ struct Application {
     input: Topic,
     out: Collection,
     place: TempDir,
-    settings: fn(Builder) -> Builder,
 }
 
 impl Application {
@@ -83,20 +82,14 @@ impl Application {
             only: Some(0..3),
             ..ClusterStorage::new(MemoryTasks::new(), MemoryFiles::new())
         };
-        Application {
-            storage,
-            input: Topic::default(),
-            out: Collection::new(),
-            place: TempDir::new().unwrap(),
-            settings: |builder| builder,
-        }
+        Application { storage, input: Topic::default(), out: Collection::new(), place: TempDir::new().unwrap() }
     }
 
     /// The pipeline gets the number 1 for each record.
     fn open(&self, machine: &str, pipeline: Pipeline) -> Result<ClusterContext> {
         let (input, out, mut storage) = (self.input.clone(), self.out.clone(), self.storage.clone());
         storage.member.program_version = Some("1".into());
-        let builder = (self.settings)(StreamingContext::builder("models")).directory(self.place.path().join(machine));
+        let builder = StreamingContext::builder("models").directory(self.place.path().join(machine));
         builder.batch_interval(milliseconds(200)).cluster(storage).open(move |graph| {
             pipeline(graph.source("input", input.source()).map(|_| 1.0)).map(|values| values.sink("out", out.sink()))
         })
@@ -198,42 +191,20 @@ fn ml14_every_task_gets_the_newest_announced_model() {
     assert!(error.contains("model-model-000005 is missing"), "{error}");
 }
 
-/// Writes a record to the topic of models without the edition, with it, and with the doubt allowed.
-fn with_record(record: &str) -> [std::result::Result<(Doubt, bool), String>; 3] {
-    let ways: [fn(Builder) -> Builder; 3] = [
-        |builder| builder,
-        |builder| builder.edition(2),
-        |builder| builder.edition(2).allow(Doubt::SKIPPED_MODEL, "model").allow(Doubt::UNREADABLE_MODEL, "model"),
-    ];
-    ways.map(|settings| {
-        let (application, topic) = (Application { settings, ..Application::new() }, Topic::default());
-        let deploy = Deploy::new("model", stump(1)).unwrap().through(topic.clone());
-        let running = application.open("a", Box::new(move |values| scores(values, &deploy))).unwrap().start().unwrap();
-        topic.push(record);
-        let watched = running.clone();
-        let end = std::thread::spawn(move || watched.await_termination());
-        wait_until(&|| !running.doubts().is_empty() || end.is_finished());
-        running.stop().and(end.join().unwrap()).map_err(|error| error.to_string())?;
-        let raised = running.doubts().remove(0);
-        Ok((raised.doubt, raised.is_allowed))
-    })
+#[test]
+fn a_record_that_announces_no_model_fails() {
+    let (application, topic) = (Application::new(), Topic::default());
+    let deploy = Deploy::new("model", stump(1)).unwrap().through(topic.clone());
+    let running = application.open("a", Box::new(move |values| scores(values, &deploy))).unwrap().start().unwrap();
+    topic.push("no model");
+    let ended = std::thread::spawn(move || running.await_termination());
+    wait_until(&|| ended.is_finished());
+    let error = ended.join().unwrap().unwrap_err().to_string();
+    assert!(error.contains("announces no model"), "{error}");
 }
 
 #[test]
-fn doubt_skipped_model() {
-    let outcomes = with_record(r#"{"model":"model","number":0,"version":"overtaken","bytes":1}"#);
-    assert_eq!(outcomes, [false, false, true].map(|is_allowed| Ok((Doubt::SKIPPED_MODEL, is_allowed))));
-}
-
-#[test]
-fn doubt_unreadable_model() {
-    let [without, with, allowed] = with_record("no model");
-    assert_eq!([without, allowed], [false, true].map(|is_allowed| Ok((Doubt::UNREADABLE_MODEL, is_allowed))));
-    assert!(with.as_ref().is_err_and(|error| error.contains("UNREADABLE_MODEL")), "{with:?}");
-}
-
-#[test]
-fn versions_that_one_batch_replaces_are_not_reported_as_skipped() {
+fn the_newest_of_the_versions_in_one_batch_is_used() {
     let (application, topic) = (Application::new(), Topic::default());
     let deploy = Deploy::new("model", stump(1)).unwrap().through(topic.clone());
     let versions = [2, 3].map(|number| {
@@ -248,6 +219,5 @@ fn versions_that_one_batch_replaces_are_not_reported_as_skipped() {
     });
     let running = application.open("a", Box::new(move |values| scores(values, &deploy))).unwrap().start().unwrap();
     wait_until(&|| all_have(&running, &versions[1]));
-    assert!(running.doubts().is_empty(), "{:?}", running.doubts());
     running.stop().unwrap();
 }

@@ -2,7 +2,6 @@
 
 use millpond::prelude::*;
 use millpond::source::{Queue, QueueSource};
-use millpond_connector::rules::Rules;
 use millpond_ml::prelude::*;
 use millpond_ml::{
     Clusters, Decay, GradientDescent, KMeans, Learner, Random, Regression, SignificanceTest, conformance, join_labels,
@@ -43,7 +42,11 @@ fn ml3_all_learners_conform_and_have_the_same_bits_on_every_machine() {
         [point(&[f64::NAN; 5]), point(&[f64::MAX; 5]), point(&[1.0; 4]), point(&[1.0; 6]), label(f64::NAN), label(2.0)];
     let values: Vec<_> = examples.iter().map(|example| (example.label == 1.0, example.features[0])).collect();
     let hashes = [
-        conformance::learner(|| KMeans::new(3, 5).decay(Decay::HalfLife(seconds(3))), &examples, &invalid[..4]),
+        conformance::learner(
+            || KMeans::new(3, 5).decay(Decay::HalfLife(seconds(3))).keep_centers(),
+            &examples,
+            &invalid[..4],
+        ),
         conformance::learner(
             || KMeans::new(3, 5).decay(Decay::HalfLifePoints(70.0)).random_centers(1.0),
             &examples,
@@ -69,16 +72,6 @@ fn ml3_all_learners_conform_and_have_the_same_bits_on_every_machine() {
             6280804386247863194
         ]
     );
-}
-
-#[test]
-fn regressions_replay_batches_of_earlier_rules_with_the_same_bits() {
-    let examples: Vec<Example> = (0..160).map(example).collect();
-    let hash = |learner: Regression| conformance::learner(|| learner.clone(), &examples, &[]).unwrap();
-    for rules in [Rules::First, Rules::Second] {
-        let hashes = rules.apply(|| [Regression::linear(5), Regression::logistic(5)].map(hash));
-        assert_eq!(hashes, ([15149614805344625631, 4274198727537723844], None));
-    }
 }
 
 #[test]
@@ -218,7 +211,6 @@ fn invalid_parameters_are_named() {
     }
     assert!(refusal(GradientDescent::linear(257).memory_records(9)).contains("256 features"));
     assert!(refusal(GradientDescent::linear(2).memory_records(9).sample(0.5, 1)).contains("remove sample"));
-    assert!(refusal(KMeans::new(4096, 64).random_centers(1.0).reseed()).contains("without reseed()"));
     assert!(refusal(KMeans::new(0, 2)).contains("0 clusters"));
     assert!(refusal(KMeans::new(4096, 64)).contains("too slow"));
     assert!(refusal(KMeans::new(usize::MAX, 2)).contains("their product"));
@@ -263,11 +255,20 @@ fn flats() -> Vec<Labeled<[f64; 1]>> {
 }
 
 #[test]
+fn a_regression_skips_an_outlier_unless_it_is_told_to_keep_it() {
+    let mut flats = flats();
+    flats[1500].features = [1e12];
+    let rent = |learner: Regression| trained(&learner, flats.chunks(300)).predict(&[50.0]).map(f64::round);
+    assert_eq!(rent(Regression::linear(1)), Some(800.0));
+    assert_ne!(rent(Regression::linear(1).keep_outliers()), Some(800.0));
+}
+
+#[test]
 fn a_regression_recovers_from_outliers_that_came_too_early_to_be_skipped() {
     for (places, area, label) in [(&[0][..], 1e12, 800.0), (&[0], 50.0, -1e15), (&[3, 7, 105], 1e9, 1e9)] {
         let mut flats = flats();
         places.iter().for_each(|place| flats[*place] = Labeled { features: [area], label });
-        let rents = trained(&Regression::linear(1).skip_outliers(), flats.chunks(300));
+        let rents = trained(&Regression::linear(1), flats.chunks(300));
         assert_eq!(rents.predict(&[50.0]).map(f64::round), Some(800.0), "{places:?}");
     }
 }
@@ -277,6 +278,6 @@ fn a_batch_of_similar_records_does_not_make_a_regression_begin_again() {
     let mut flats = flats();
     let areas = (0..300).map(|n| 100.0 + f64::from(n) * 1e-6);
     flats.extend(areas.cycle().take(600).map(|area| Labeled { features: [area], label: 200.0 + 12.0 * area }));
-    let [plain, skipping] = [Regression::linear(1), Regression::linear(1).skip_outliers()];
+    let [plain, skipping] = [Regression::linear(1).keep_outliers(), Regression::linear(1)];
     assert_eq!(trained(&skipping, flats.chunks(300)).weights(), trained(&plain, flats.chunks(300)).weights());
 }

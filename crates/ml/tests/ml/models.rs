@@ -183,15 +183,16 @@ fn ml5_the_suite_finds_a_sum_in_the_order_of_a_hash_map() {
 }
 
 #[test]
-fn ml6_bad_records_and_overflows_are_counted_and_leave_the_model_alone() {
-    let (queue, mut pond) = pond(2, || Sum::Plain);
-    for batch in [vec![1.0, f64::NAN, f64::INFINITY, 2.0], vec![f64::MAX, f64::MAX], vec![4.0]] {
+fn ml6_a_bad_record_fails_and_an_overflow_stops() {
+    for (batch, kind, what) in [
+        (vec![1.0, f64::NAN], millpond::ErrorKind::Program, "Filter such records"),
+        (vec![f64::MAX, f64::MAX], millpond::ErrorKind::Configuration, "infinite or NaN"),
+    ] {
+        let (queue, mut pond) = pond(2, || Sum::Plain);
         queue.push(batch);
-        pond.crash().tick();
+        let error = pond.try_tick().unwrap_err();
+        assert!(error.kind() == kind && error.to_string().contains(what), "{error}");
     }
-    assert_eq!(live(&pond), 7.0);
-    let counts = pond.running().unwrap().accumulators();
-    assert_eq!((counts["total.refused"], counts["total.discarded"]), (2, 1));
     assert!(violation(|| Sum::AcceptsAll).starts_with("ML6"));
 }
 

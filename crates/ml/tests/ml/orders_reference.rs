@@ -111,7 +111,7 @@ fn descent<const REMEMBERS: bool>(case: &Case, input: &[&[Row]], partitions: usi
 /// Some seeds end in a local optimum on any order, so this is the mean of many.
 fn kmeans(case: &Case, input: &[&[Row]], partitions: usize) -> f64 {
     mean((0..50_u32).map(|seed| {
-        let clusters = train(&KMeans::new(3, case.width()).seed(seed.into()).reseed(), input, partitions, example);
+        let clusters = train(&KMeans::new(3, case.width()).seed(seed.into()), input, partitions, example);
         mean(case.held.iter().map(|row| {
             let center = &clusters.centers()[clusters.nearest(&example(row).features).unwrap()];
             center.iter().zip(row).map(|(a, b)| (a - b).powi(2)).sum::<f64>().sqrt()

@@ -1,4 +1,4 @@
-//! Learners that remember earlier batches: `KMeans::reseed` and `GradientDescent::memory_records`.
+//! Learners that remember earlier batches: `KMeans` and `GradientDescent::memory_records`.
 
 use millpond::BatchTime;
 use millpond_ml::{
@@ -52,7 +52,7 @@ fn assert_near(found: &[f64], expected: &[f64], limit: f64) {
 fn clusters_that_arrive_one_after_the_other_are_found_in_batches_of_any_size() {
     let all = [0, 100, 200, 300, 400];
     for batch in [1, 7, 300, 1000, 1500] {
-        let clusters = trained(&KMeans::new(5, 1).reseed(), &around(&all), batch);
+        let clusters = trained(&KMeans::new(5, 1), &around(&all), batch);
         assert_eq!(places(&clusters), all, "batches of {batch}");
         assert_near(&[clusters.weights().iter().sum()], &[1500.0], 1e-6);
     }
@@ -62,20 +62,21 @@ fn clusters_that_arrive_one_after_the_other_are_found_in_batches_of_any_size() {
 fn a_stored_model_can_begin_to_reseed_and_keeps_the_numbers_of_its_clusters() {
     let kmeans = KMeans::new(4, 1).centers(vec![vec![100.0], vec![-1.0], vec![-100.0], vec![1.0]], vec![1.0; 4]);
     let before = trained(&kmeans, &around(&[-100, 0, 100]), 50);
-    let after = continued(&kmeans.reseed(), before, &around(&[-100, 0, 100, 200]), 50);
+    let after = continued(&KMeans::new(4, 1), before, &around(&[-100, 0, 100, 200]), 50);
     assert_eq!(places(&after), [-100, 0, 100, 200]);
     assert_eq!([-100.0, 100.0].map(|place| after.nearest(&[place])), [Some(2), Some(0)]);
 }
 
 #[test]
 fn a_cluster_that_is_too_rare_for_the_sample_keeps_its_center() {
-    let kmeans = KMeans::new(2, 1).centers(vec![vec![0.0], vec![1000.0]], vec![1.0; 2]).reseed();
-    assert_eq!(places(&trained(&kmeans, &around(&[0; 10]), 100)), [0, 1000]);
+    let kmeans = KMeans::new(2, 1).centers(vec![vec![0.0], vec![1000.0]], vec![1.0; 2]);
+    let before = trained(&kmeans, &around(&[0]), 100);
+    assert_eq!(places(&continued(&KMeans::new(2, 1), before, &around(&[0; 10]), 100)), [0, 1000]);
 }
 
 #[test]
 fn the_sample_decays_with_the_weights() {
-    let kmeans = KMeans::new(2, 1).decay(Decay::HalfLifePoints(600.0)).reseed();
+    let kmeans = KMeans::new(2, 1).decay(Decay::HalfLifePoints(600.0));
     let points = around(&[vec![0, 100], [200, 300].repeat(15)].concat());
     assert_eq!(places(&trained(&kmeans, &points, 600)), [200, 300]);
 }
@@ -130,7 +131,7 @@ fn the_two_regressions_can_take_over_each_other_s_state() {
 #[test]
 fn both_have_the_same_bits_on_every_machine() {
     let hashes = [
-        conformance::learner(|| KMeans::new(3, 1).reseed(), &around(&[0, 100, 200]), &[[f64::NAN]]),
+        conformance::learner(|| KMeans::new(3, 1), &around(&[0, 100, 200]), &[[f64::NAN]]),
         conformance::learner(|| GradientDescent::logistic(3).memory_records(100), &rows(160, click), &[]),
     ];
     assert_eq!(hashes.map(Result::unwrap), [1769267385195037472, 16007612401560124195]);

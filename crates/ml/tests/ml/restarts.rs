@@ -114,6 +114,27 @@ fn an_initial_model_with_one_more_category_runs_or_is_refused_at_the_start() {
     assert_eq!(values(&service.out), [2.0, 2.0]);
 }
 
+#[test]
+fn a_replacement_must_keep_the_codes_of_the_model_in_use_also_after_a_restart() {
+    let file = |categories: &str| format!("{}\npandas_categorical:[[{categories}]]\n", stump(1));
+    let (service, deploy) = (Service::new(), || Deploy::new("model", file("5, 7")).unwrap());
+    let (first, second) = (deploy(), deploy());
+    let running = service.start(&first).unwrap();
+    service.score(&running, 1, 1.0).unwrap();
+    first.replace(file("5, 7, 9")).unwrap();
+    let error = first.replace(file("5, 7, 8, 9")).unwrap_err().to_string();
+    assert!(error.contains("which it replaces"), "{error}");
+    service.score(&running, 2, 1.0).unwrap();
+    running.stop_gracefully().unwrap();
+
+    let running = service.start(&second).unwrap();
+    service.score(&running, 3, 1.0).unwrap();
+    second.replace(file("5, 7, 8, 9")).unwrap_err();
+    second.replace(file("5, 7, 9, 8")).unwrap();
+    second.replace(file("5, 7")).expect("a rollback fits");
+    running.stop().unwrap();
+}
+
 /// Returns a service whose model 50 has scored one value, and has failed on the next.
 fn stranded(initial: u64) -> Service {
     let (service, first) = (Service::new(), deploy(initial));

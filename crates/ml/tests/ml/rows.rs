@@ -2,14 +2,13 @@
 
 use millpond::prelude::*;
 use millpond::source::{Queue, QueueSource};
-use millpond::{Builder, Doubt};
 use millpond_ml::prelude::*;
 use millpond_ml::{Deploy, Deployable, Trees};
 use millpond_testkit::TestPond;
 
 use crate::trees::stump;
 
-fn scoring(row: &[f64], settings: fn(Builder) -> Builder) -> TestPond {
+fn scoring(row: &[f64]) -> TestPond {
     let (deploy, queue) = (Deploy::<Trees>::new("model", stump(1)).unwrap(), Queue::new());
     queue.push(vec![row.to_vec()]);
     let pipeline = move |graph: &Graph<'_>| {
@@ -18,12 +17,12 @@ fn scoring(row: &[f64], settings: fn(Builder) -> Builder) -> TestPond {
         rows.with_model(&model, |trees, row| trees.score(&row)).sink("out", FileSink::json("unused"));
         Ok(())
     };
-    TestPond::with(pipeline, settings)
+    TestPond::new(pipeline)
 }
 
 #[test]
 fn a_long_row_fails_its_batch() {
-    let error = scoring(&[7.0, 0.0], |builder| builder).try_tick().unwrap_err().to_string();
+    let error = scoring(&[7.0, 0.0]).try_tick().unwrap_err().to_string();
     assert!(error.contains("row has 2"), "{error}");
 }
 
@@ -38,12 +37,8 @@ fn a_long_row_panics_outside_of_a_batch() {
 }
 
 #[test]
-fn doubt_short_row() {
-    let mut pond = scoring(&[], |builder| builder);
-    assert_eq!(pond.tick().output("out"), [-1.0]);
-    assert!(pond.doubts().iter().any(|raised| raised.doubt == Doubt::SHORT_ROW));
-
-    let error = scoring(&[], |builder| builder.edition(2)).try_tick().unwrap_err().to_string();
-    assert!(error.to_lowercase().contains("short_row"), "{error}");
-    assert_eq!(scoring(&[f64::NAN], |builder| builder.edition(2)).tick().output("out"), [-1.0]);
+fn a_short_row_fails_its_batch_and_nan_stands_for_a_missing_value() {
+    let error = scoring(&[]).try_tick().unwrap_err().to_string();
+    assert!(error.contains("row has 0") && error.contains("NaN"), "{error}");
+    assert_eq!(scoring(&[f64::NAN]).tick().output("out"), [-1.0]);
 }
