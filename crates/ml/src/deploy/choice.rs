@@ -83,7 +83,7 @@ impl Chooser {
         time: BatchTime,
     ) -> Option<Vec<u8>> {
         let current = chosen.map_or_else(|| self.versions.of(planned.file()).to_owned(), version_of);
-        let (Wishes { initial, unwanted, newest }, asked) = (&self.wishes, self.asked);
+        let (Wishes { initial, unwanted, newest, .. }, asked) = (&self.wishes, self.asked);
         self.asked = asked.max(Some(time));
         if asked == Some(time)
             && let Some(newest) = &*lock(newest)
