@@ -215,6 +215,17 @@ pub(crate) fn keys_have_moved(name: &str) -> Error {
     ))
 }
 
+/// Returns the description of a query without the rows of its tables. A stored one in this form fits any rows.
+pub(crate) fn without_contents(description: &str) -> String {
+    let is_content = |part: &&str| part.starts_with("content ");
+    let parts = description.split(", ").map(|part| match part.split_once(" with ") {
+        Some((table, rows)) if table.starts_with("table ") && rows.ends_with(" rows") => table,
+        _ if is_content(&part) => part.find(" of ").map_or("", |at| &part[at..]),
+        _ => part,
+    });
+    Vec::from_iter(parts).join(", ")
+}
+
 /// Returns whether two descriptions mean the same part. `was` is stored, and may have other words.
 fn is_same_part(was: &str, is: &str) -> bool {
     // A stored description can list the subscription, which may change because positions name their topics.
@@ -226,7 +237,7 @@ fn is_same_part(was: &str, is: &str) -> bool {
     let has_model =
         after_version(is).is_some_and(|rest| after_version(was) == Some(rest) || is.replacen(", stored", "", 1) == was);
     let are_readings = [was, is].iter().all(|part| part.starts_with(READINGS));
-    has_model || are_readings || was == is || (had_subscription && is == "kafka source")
+    has_model || are_readings || was == is || was == without_contents(is) || (had_subscription && is == "kafka source")
 }
 
 #[cfg(test)]

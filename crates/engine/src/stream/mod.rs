@@ -82,7 +82,7 @@ pub(crate) use delivery::label::unlabelled;
 pub(crate) use event::progress::PROGRESS;
 pub(crate) use event::shuffle::route as route_of_event;
 pub(crate) use fingerprint::{Fingerprint, keys_have_moved};
-pub(crate) use fingerprint::{TABLE, of_view};
+pub(crate) use fingerprint::{TABLE, of_view, without_contents};
 pub(crate) use graph::{Replace, ReplaceSink, ReplaceSource};
 pub(crate) use graph_parts::{GraphParts, SinkEntry};
 pub(crate) use output::{BatchOutputs, Output};

@@ -24,6 +24,10 @@ pub(crate) fn complete(mut manifest: Manifest, version: u32, bytes: &mut Reader<
     // These settings of learners have become their defaults.
     for description in manifest.fingerprint.0.values_mut() {
         *description = description.replace(", reseeded", "").replace(", without outliers", "");
+        // A table of files may have had floats in place of decimals, or fewer files, so its hash says nothing today.
+        if description.contains(", DataFusion ") {
+            *description = crate::stream::without_contents(description);
+        }
     }
     Ok(manifest)
 }

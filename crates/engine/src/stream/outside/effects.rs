@@ -417,7 +417,6 @@ impl AfterCommit for Outbox {
         let state = self.lock();
         let answered = state.sender.as_ref().map_or(0, Sender::answered);
         Some(OpenCalls {
-            operator: self.operator.clone(),
             open: state.open,
             answered,
             excused: state.sender.as_ref().map_or(0, Sender::stuck).max(state.inherited),
