@@ -120,5 +120,5 @@ fn decimals_json_values_and_skipped_fields_are_columns() {
     running.stop_gracefully().unwrap();
     let files = format!("'{}/{bucket}/some/prefix/*.parquet'", server.directory().display());
     let row = query_files(&format!("SELECT amounts[1], details, refunded, secret = '{secret}' FROM {files}")).unwrap();
-    assert_eq!(row, "0.10\t\"7\"\tFalse\tNone\n");
+    assert_eq!(row, "0.100000000000000000\t\"7\"\tFalse\tNone\n");
 }

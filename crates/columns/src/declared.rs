@@ -1,14 +1,13 @@
 //! Columns that a program declares at run time. Records are encoded as if they were structs with these fields.
 
+use std::cell::OnceCell;
+
 use millpond_values::cells::{Skipped, Value};
 use millpond_values::codec::{Codec, Document, MARK, Structure, encode};
-use millpond_values::doubt::{Doubt, Doubts};
-use millpond_values::rules::Rules;
-use millpond_values::walk::names::is_datum;
 use millpond_values::{Error, ErrorKind, Result};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
-use serde::ser::{Error as _, Serializer};
+use serde::ser::Serializer;
 
 use crate::{Columns, Described};
 
@@ -30,8 +29,11 @@ pub enum FieldType {
     I64,
     /// A number, rounded to 32 bits.
     F32,
-    /// A float, or a whole number that it holds exactly.
+    /// A number, rounded to 64 bits.
     F64,
+    /// A float, or a whole number that it holds exactly. Python chooses it for `int | float`.
+    #[doc(hidden)]
+    Number,
     /// Text, or a value that serializes as text, such as a date.
     Text,
     /// Bytes.
@@ -89,21 +91,26 @@ impl Declared {
     /// Like [`encode`](Self::encode). Skipped fields get their values, as they do without a schema.
     #[doc(hidden)]
     pub fn encode_whole<T: Serialize + DeserializeOwned>(&self, record: &T, out: &mut Vec<u8>) -> Result<()> {
+        let unknown = OnceCell::new();
         let skipped = |of: &str, field: &str| {
-            let note = Codec::new()
-                .skipped(record, of, field)
-                .filter(|note| !note.is_empty() && Rules::of_batch() >= Rules::Third)?;
-            Value::of(&Document::read(&[MARK, note].concat(), &Structure::unknown()).ok()?).ok()
+            // An empty note stands for null, and a null for a value that was not found.
+            let note = Codec::new().skipped(record, of, field).filter(|note| !note.is_empty())?;
+            let value = Value::of(&Document::read(&[MARK, note].concat(), &Structure::unknown()).ok()?).ok()?;
+            if value == Value::Null && has_column(&self.0, field) {
+                unknown.get_or_init(|| field.to_owned());
+            }
+            Some(value)
         };
-        self.put_record(record, &skipped, out)
+        let outcome = self.put_record(record, &skipped, out);
+        unknown.get().map_or(outcome, |field| Err(crate::encoder::unknown_value::<T>(field)))
     }
 
     fn put_record<T: Serialize>(&self, record: &T, skipped: Skipped<'_>, out: &mut Vec<u8>) -> Result<()> {
         let record = Value::for_columns(record, skipped).map_err(crate::failed)?;
-        let mut writer = Writer { out, is_untyped: is_datum(std::any::type_name::<T>()) };
+        let mut writer = Writer { out };
         let outcome = match bare(&record) {
             Value::Map(_) | Value::Record(..) | Value::List(_) => {
-                doubt_variant(&record, Doubts::here).and_then(|()| writer.fields(&self.0, bare(&record)))
+                check_variant(&record).and_then(|()| writer.fields(&self.0, bare(&record)))
             }
             _ => writer.fields(&self.0, &Value::List(vec![record])),
         };
@@ -134,7 +141,7 @@ fn text_of(of: &FieldType, definitions: &mut Vec<String>) -> Result<String> {
         FieldType::I32 => "i32".into(),
         FieldType::I64 => "i64".into(),
         FieldType::F32 => "f32".into(),
-        FieldType::F64 => "f64".into(),
+        FieldType::F64 | FieldType::Number => "f64".into(),
         FieldType::Text | FieldType::Json => "String".into(),
         FieldType::Bytes => "bytes".into(),
         FieldType::Optional(of) => format!("Option<{}>", text_of(of, definitions)?),
@@ -149,14 +156,24 @@ fn bare<'v, 'a>(value: &'v Value<'a>) -> &'v Value<'a> {
     if let Value::Variant(_, content) = value { bare(content) } else { value.plain() }
 }
 
-/// For a field that gets the [bare] form of a value.
-fn doubt_variant(value: &Value<'_>, place: impl FnOnce() -> Doubts) -> Result<()> {
+/// Fails for a variant, because its name would be lost in a field that gets the [bare] form of a value.
+fn check_variant(value: &Value<'_>) -> Result<()> {
     let Value::Variant(name, _) = value else { return Ok(()) };
-    place().raise(
-        Doubt::DROPPED_VARIANT,
-        1,
-        format_args!("the content of variant `{name}` is written without its name"),
-    )
+    Err(Error::configuration(format!(
+        "the content of variant `{name}` would be written without its name. Make the field FieldType::Json, or give the enum a `tag`"
+    )))
+}
+
+/// Returns whether a field with this name is declared at any level.
+fn has_column(fields: &[(String, FieldType)], name: &str) -> bool {
+    fn is_inside(of: &FieldType, name: &str) -> bool {
+        match of {
+            FieldType::Optional(of) | FieldType::List(of) | FieldType::Map(_, of) => is_inside(of, name),
+            FieldType::Struct(fields) => has_column(fields, name),
+            _ => false,
+        }
+    }
+    fields.iter().any(|(own, of)| own == name || is_inside(of, name))
 }
 
 /// Returns the value that a skipped field stands for.
@@ -166,8 +183,6 @@ fn skipped<'v, 'a>(value: &'v Value<'a>) -> Option<&'v Value<'a>> {
 
 struct Writer<'o> {
     out: &'o mut Vec<u8>,
-    /// A text is no value of JSON for certain.
-    is_untyped: bool,
 }
 
 impl Writer<'_> {
@@ -178,72 +193,65 @@ impl Writer<'_> {
             Value::Map(entries) | Value::Record(_, entries) => {
                 for (key, value) in entries {
                     match fields.iter().position(|(name, _)| key == name) {
-                        Some(at) => {
-                            values[at] = skipped(value).inspect(|_| crate::encoder::note_guess(key)).unwrap_or(value)
-                        }
+                        Some(at) => values[at] = skipped(value).unwrap_or(value),
                         None if skipped(value).is_some() => {}
-                        None => return Err(unfit(&Value::Text(key.clone()), "a declared field")),
+                        None => {
+                            let what = format!("`{key:.60}` is not a declared field. Change the record or the schema");
+                            return Err(Error::new(ErrorKind::Program, what));
+                        }
                     }
                 }
             }
             _ => return Err(unfit(record, &format!("a record of {} fields", fields.len()))),
         }
         fields.iter().zip(values).try_for_each(|((name, of), value)| {
-            self.put(name, of, value).map_err(|error| error.context(format!("field `{name}`")))
+            self.put(of, value).map_err(|error| error.context(format!("field `{name}`")))
         })
     }
 
-    fn put(&mut self, name: &str, of: &FieldType, whole: &Value<'_>) -> Result<()> {
+    fn put(&mut self, of: &FieldType, whole: &Value<'_>) -> Result<()> {
         let (value, out) = (bare(whole), &mut *self.out);
         if !matches!(of, FieldType::Json | FieldType::Optional(_)) {
-            doubt_variant(whole, || Doubts::here().part(name))?;
+            check_variant(whole)?;
         }
-        let wrong = || unfit(value, &format!("of type {of:?}"));
-        let float = || match *value {
-            Value::Float32(number) => Ok(number.into()),
-            Value::Float(number) => Ok(number),
-            Value::Int(number) if number as f64 as i128 == number => {
-                whole.check_float().map(|()| number as f64).map_err(crate::failed)
-            }
-            _ => Err(wrong()),
-        };
+        let wrong = || unfit(value, &format!("the type {of:?}"));
+        if matches!(of, FieldType::F32 | FieldType::F64 | FieldType::Number) {
+            whole.check_unit().map_err(|why| Error::new(why.kind(), why.to_string()))?;
+        }
         match (of, value) {
             (FieldType::Optional(_), Value::Null) => encode(&false, out),
-            (FieldType::Optional(of), _) => encode(&true, out).and_then(|()| self.put(name, of, whole)),
-            (FieldType::Json, _) => {
-                if self.is_untyped && matches!(value, Value::Text(_)) {
-                    Doubts::here().part(name).raise(
-                        Doubt::TEXT_AS_JSON,
-                        1,
-                        format_args!("column `{name}` is JSON, so a text gets quotes"),
-                    )?;
-                }
-                encode(&serde_json::to_string(&Json(whole)).map_err(crate::failed)?, out)
+            (FieldType::Optional(of), _) => encode(&true, out).and_then(|()| self.put(of, whole)),
+            (FieldType::Json, _) => encode(&serde_json::to_string(&Json(whole)).map_err(crate::failed)?, out),
+            (_, Value::Null) => {
+                let what = "null is not allowed in a field that is not optional. Change the record or the schema";
+                Err(Error::new(ErrorKind::Program, what))
             }
-            (_, Value::Null) => Err(unfit(value, "allowed in a field that is not optional")),
             (FieldType::I32, _) => encode(&value.int::<i32>().ok_or_else(wrong)?, out),
             (FieldType::I64, Value::Int(_)) => encode(
                 &value
                     .int::<i64>()
-                    .ok_or_else(|| unfit(value, "of type I64: it has more than 64 bits. Make it a Decimal"))?,
+                    .ok_or_else(|| unfit(value, "the type I64: it has more than 64 bits. Make it a Decimal"))?,
                 out,
             ),
-            (FieldType::F32, _) => encode(&Value::Float(float()?).float32().ok_or_else(wrong)?, out),
-            (FieldType::F64, _) => encode(&float()?, out),
+            (FieldType::F32, _) => encode(&value.float32().ok_or_else(wrong)?, out),
+            (FieldType::Number, Value::Int(number)) if *number as f64 as i128 != *number => {
+                Err(unfit(value, "a float without rounding"))
+            }
+            (FieldType::F64 | FieldType::Number, _) => encode(&value.float().ok_or_else(wrong)?, out),
             (FieldType::Bool, Value::Bool(value)) => encode(value, out),
             (FieldType::Text, Value::Text(text)) => encode(text, out),
             (FieldType::Bytes, _) => encode(&value.bytes().ok_or_else(wrong)?, out),
             (FieldType::List(of), Value::List(elements)) => {
                 encode(&elements.len(), out)?;
-                elements.iter().try_for_each(|element| self.put(name, of, element))
+                elements.iter().try_for_each(|element| self.put(of, element))
             }
             (FieldType::Map(keys, values), Value::Map(entries) | Value::Record(_, entries)) => {
                 let mut entries = entries.iter().filter(|(_, value)| skipped(value).is_none());
                 encode(&entries.clone().count(), out)?;
                 entries.try_for_each(|(key, value)| {
                     let number = key.parse().ok().filter(|_| **keys != FieldType::Text);
-                    self.put(name, keys, &number.map_or(Value::Text((&**key).into()), Value::Int))?;
-                    self.put(name, values, value)
+                    self.put(keys, &number.map_or(Value::Text((&**key).into()), Value::Int))?;
+                    self.put(values, value)
                 })
             }
             (FieldType::Struct(fields), _) => self.fields(fields, value),
@@ -259,11 +267,8 @@ impl Serialize for Json<'_> {
         match self.0.plain() {
             Value::Bool(value) => value.serialize(to),
             Value::Int(number) => number.serialize(to),
-            Value::Float(number) if number.is_finite() => number.serialize(to),
-            Value::Float32(number) if number.is_finite() => number.serialize(to),
-            Value::Float(_) | Value::Float32(_) => {
-                Err(S::Error::custom("a number is not JSON, which has neither NaN nor infinity"))
-            }
+            Value::Float(number) => number.serialize(to),
+            Value::Float32(number) => number.serialize(to),
             Value::Bytes(bytes) => bytes.serialize(to),
             Value::List(parts) => to.collect_seq(parts.iter().map(Json)),
             Value::Map(entries) | Value::Record(_, entries) => to.collect_map(
@@ -276,6 +281,5 @@ impl Serialize for Json<'_> {
 }
 
 fn unfit(value: &Value<'_>, expected: &str) -> Error {
-    let shown = serde_json::to_string(&Json(value)).unwrap_or_else(|_| format!("{value:?}"));
-    Error::new(ErrorKind::Program, format!("{shown:.60} is not {expected}. Change the record or the schema"))
+    Error::new(ErrorKind::Program, format!("{}. Change the record or the schema", value.is_no(expected)))
 }

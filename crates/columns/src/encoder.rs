@@ -1,14 +1,11 @@
 //! Encodes records for columns, with the values of the fields that they skip.
 
 use millpond_values::codec::{self, Codec, Document, Special};
-use millpond_values::doubt::{Doubt, Doubts};
-use millpond_values::json::check_nan;
-use millpond_values::rules::Rules;
 use millpond_values::{Error, ErrorKind, Result};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
-use crate::gaps::search;
+use crate::gaps::gaps;
 
 /// Encodes records for a [`ColumnsBuilder`](crate::ColumnsBuilder). The bytes do not depend on the order of hash maps.
 ///
@@ -43,29 +40,20 @@ impl<T: Serialize + DeserializeOwned> Encoder<T> {
         out.clear();
         self.codec.encode_for_columns(record, out)?;
         let structure = self.codec.shape().structure();
-        let search = search(structure, out);
-        check_nan(search.has_nan)?;
         if !codec::is_named(out) {
             // A builder reads such records as documents, whose depth has a limit.
             return if structure.has(Special::Any) { Document::read(out, structure).map(drop) } else { Ok(()) };
         }
-        Rules::First.cannot_keep("columns no longer depend on the order of a hash map, or on skipped fields");
-        search.guessed.into_iter().for_each(note_guess);
-        let Some(gap) = search.found.into_iter().find(|gap| gap.is_noted) else { return Ok(()) };
-        let message = format!(
-            "a record of type {} skips field `{}`, and serde does not show the value for its column. Remove the field's \
-             `skip_serializing_if`, or map the records to a struct without it",
-            std::any::type_name::<T>(),
-            gap.name
-        );
-        Err(Error::new(ErrorKind::Program, message))
+        gaps(structure, out).iter().find(|gap| gap.is_noted).map_or(Ok(()), |gap| Err(unknown_value::<T>(gap.name)))
     }
 }
 
-pub(crate) fn note_guess(field: &str) {
-    Doubts::here().part(field).note(
-        Doubt::GUESSED_FIELD,
-        1,
-        format_args!("a record skips field `{field}`, whose value serde does not show"),
+/// Returns the error for a skipped field whose value was not found.
+pub(crate) fn unknown_value<T>(field: &str) -> Error {
+    let message = format!(
+        "a record of type {} skips field `{field}`, and serde does not show the value for its column. Remove the field's \
+         `skip_serializing_if`, or map the records to a struct without it",
+        std::any::type_name::<T>()
     );
+    Error::new(ErrorKind::Program, message)
 }

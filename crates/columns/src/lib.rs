@@ -16,8 +16,10 @@
 mod column;
 mod declared;
 mod encoder;
+mod fields;
 mod flat;
 mod gaps;
+mod meanings;
 mod records;
 mod types;
 
@@ -35,7 +37,14 @@ use serde::{Deserialize, Serialize};
 pub use column::ColumnBuilder;
 pub use declared::{Declared, FieldType};
 pub use encoder::Encoder;
+#[doc(hidden)]
+pub use fields::check_fields;
 use flat::FlatBuilder;
+#[doc(hidden)]
+pub use millpond_values::{
+    cells::{Time, TimeKind},
+    walk::names::Meaning,
+};
 
 /// The columns of a type.
 ///

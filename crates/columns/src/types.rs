@@ -67,8 +67,12 @@ fn data_type(structure: &Structure, of: &Type) -> DataType {
     }
 }
 
+pub(crate) fn is_array(types: &[Type]) -> bool {
+    types.len() >= SHORTEST_ARRAY && types.iter().all(|of| *of == types[0])
+}
+
 fn tuple(structure: &Structure, types: &[Type]) -> DataType {
-    if types.len() >= SHORTEST_ARRAY && types.iter().all(|of| *of == types[0]) {
+    if is_array(types) {
         return DataType::List(Arc::new(field(structure, "element", &types[0])));
     }
     let field = |(number, of)| field(structure, &format!("_{}", number + 1), of);

@@ -9,7 +9,7 @@ use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 
-use crate::rules::Rules;
+use crate::Legacy;
 use crate::sink::{self, Digest, Encode, Records};
 use crate::source::{self, Decode, RecordRef};
 
@@ -103,7 +103,7 @@ fn a_number_that_its_field_cannot_keep_is_malformed() {
         let flattened = read::<Payment>(&format!(r#"{{"id":[{number}]}}"#)).unwrap_err();
         let tagged = read::<Event>(&format!(r#"{{"type":"Noted","id":{number}}}"#)).unwrap_err();
         for error in [read::<Value>(number).unwrap_err(), flattened, tagged] {
-            assert!(error.contains(number) && error.contains("Give the field a type"), "{error}");
+            assert!(!error.contains(number) && error.contains("Give the field a type"), "{error}");
         }
     }
     for number in ["1e-30", "9.9999999999999999999999999999", "123456789012345678901234567891"] {
@@ -158,14 +158,15 @@ fn only_hash_collections_are_sorted_in_the_output() {
 }
 
 #[test]
-fn the_first_rules_are_kept_except_for_long_doubles_and_the_order_of_hash_maps() {
-    assert_eq!(Rules::First.apply(|| read(LONG)).0, Ok(Decimal::ONE));
-    let is_kept = |text: &str| Rules::First.apply(|| crate::json::report_doubles(text.as_bytes())).1.is_none();
-    assert!(is_kept(r#"{"a":[19.99,-1e5,18446744073709551615],"id":"ab-3e45-f","at":"10.0.0.1","nan":"inf"}"#));
-    assert!(![r#"{"a":9.726027397260275}"#, "x 1e-23", "[18446744073709551616]"].into_iter().any(is_kept));
+fn a_batch_that_was_committed_with_doubles_is_read_with_doubles() {
+    let mut legacy = Legacy::default();
+    legacy.records.json_has_doubles = true;
+    let record = RecordRef::new("", 0, 0, Some(LONG.as_bytes())).with_legacy(&legacy);
+    assert_eq!(source::Json::<Decimal>::default().decode(&record).unwrap(), Decimal::ONE);
+    assert_eq!(source::Json::<Value>::default().decode(&record).unwrap(), json!(1.0));
+}
 
-    let mut payment = Payment { rest: [("a".into(), json!({"b": 1, "c": 2}))].into(), ..Payment::default() };
-    assert_eq!(Rules::First.apply(|| write(&payment).0), (serde_json::to_string(&payment).unwrap(), None));
-    payment.rest.insert("d".into(), Value::Null);
-    assert!(Rules::First.apply(|| write(&payment)).1.is_some());
+#[test]
+fn nan_and_infinity_are_written_as_null() {
+    assert_eq!(write(&(f64::NAN, f32::INFINITY)).0, "[null,null]");
 }

@@ -7,6 +7,8 @@ use std::ops::RangeInclusive;
 use std::path::Path;
 #[cfg(feature = "parquet")]
 use std::sync::Arc;
+#[cfg(feature = "parquet")]
+use std::sync::atomic::{AtomicBool, Ordering};
 
 use millpond_connector::files::{FileStore, FileWriter, Finished};
 use millpond_connector::sink::{Cursor, Records, SinkStart};
@@ -62,9 +64,10 @@ pub(crate) enum Format {
     ExactText,
     Json,
     Csv(CsvOptions),
-    /// With the description of the columns, or why there is none.
+    /// With the description of the columns, or why there is none. The flag is set at the start if the files below the prefix
+    /// have their times, decimals and enums as text.
     #[cfg(feature = "parquet")]
-    Parquet(Result<Arc<[u8]>, Arc<Error>>),
+    Parquet(Result<Arc<[u8]>, Arc<Error>>, Arc<AtomicBool>),
     #[cfg(feature = "tables")]
     Table(Arc<dyn Table>),
 }
@@ -85,7 +88,7 @@ impl Format {
             Format::Csv(_) => "CSV",
             Format::Json => "JSON",
             #[cfg(feature = "parquet")]
-            Format::Parquet(_) => "Parquet",
+            Format::Parquet(..) => "Parquet",
             #[cfg(feature = "tables")]
             Format::Table(_) => "table",
         }
@@ -98,7 +101,7 @@ impl Format {
             Format::Csv(_) => "csv",
             Format::Json => "ndjson",
             #[cfg(feature = "parquet")]
-            Format::Parquet(_) => "parquet",
+            Format::Parquet(..) => "parquet",
             #[cfg(feature = "tables")]
             Format::Table(_) => "rows",
         }
@@ -118,9 +121,9 @@ impl Format {
             #[cfg(feature = "tables")]
             Format::Table(table) => table.description().map(FileFormat::Framed),
             #[cfg(feature = "parquet")]
-            Format::Parquet(Ok(columns)) => Ok(FileFormat::Framed(Arc::clone(columns))),
+            Format::Parquet(Ok(columns), _) => Ok(FileFormat::Framed(Arc::clone(columns))),
             #[cfg(feature = "parquet")]
-            Format::Parquet(Err(reason)) => {
+            Format::Parquet(Err(reason), _) => {
                 Err(Error::new(ErrorKind::Configuration, "these records cannot be written as Parquet")
                     .with_source(Arc::clone(reason)))
             }
@@ -131,7 +134,7 @@ impl Format {
     pub(crate) fn kind(&self, file: &Path) -> Result<Vec<u8>> {
         match self {
             #[cfg(feature = "parquet")]
-            Format::Parquet(_) => crate::parquet::columns_of(file),
+            Format::Parquet(..) => crate::parquet::columns_of(file),
             #[cfg(feature = "tables")]
             Format::Table(_) => crate::parquet::columns_of(file),
             Format::Csv(_) => {
@@ -164,7 +167,9 @@ impl Format {
     fn write(&self, files: &mut dyn Iterator<Item = Result<Vec<u8>>>, object: &mut dyn FileWriter) -> Result<Size> {
         match self {
             #[cfg(feature = "parquet")]
-            Format::Parquet(_) => crate::parquet::write(files, object).map(Size::Rows),
+            Format::Parquet(_, keeps_text) => {
+                crate::parquet::write(files, keeps_text.load(Ordering::Relaxed), object).map(Size::Rows)
+            }
             _ => {
                 let mut bytes = 0;
                 for file in files {
@@ -186,7 +191,7 @@ impl Format {
         let size = reader.version()?.size;
         match self {
             #[cfg(feature = "parquet")]
-            Format::Parquet(_) => {
+            Format::Parquet(..) => {
                 Ok(files.open(object, 0..size)?.map(crate::parquet::rows_of).transpose()?.map(Size::Rows))
             }
             _ => Ok(Some(Size::Bytes(size))),

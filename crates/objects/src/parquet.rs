@@ -8,7 +8,7 @@ use std::sync::{Arc, OnceLock};
 
 use arrow_schema::Schema;
 use bytes::Bytes;
-use millpond_columns::{Columns, Declared, Encoder};
+use millpond_columns::{Columns, Declared, Encoder, check_fields};
 use millpond_connector::files::{FileReader, FileWriter};
 use millpond_connector::sink::{Encode, Records, ValueOnly};
 use millpond_connector::{Error, ErrorKind, Result, codec};
@@ -21,7 +21,7 @@ use parquet::schema::types::{SchemaDescriptor, Type, TypePtr};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
-use crate::shape::{ColumnTypes, Rows, Shape, uuid_mark};
+use crate::shape::{self, Choices, Chosen, ColumnTypes, Shape, uuid_mark};
 
 /// Records become columns when they have about this size.
 pub(crate) const COLUMNS_BYTES: usize = 2 << 20;
@@ -35,6 +35,8 @@ pub struct Parquet<T> {
     pub(crate) declared: Option<Declared>,
     pub(crate) names: Vec<String>,
     pub(crate) types: ColumnTypes,
+    /// The enums of Python, which the fields do not show.
+    pub(crate) members: Choices,
     /// See [`Shape::key`].
     pub(crate) key: Vec<String>,
 }
@@ -46,6 +48,7 @@ impl<T> Parquet<T> {
             declared: None,
             names: Vec::new(),
             types: ColumnTypes::new(),
+            members: Choices::new(),
             key: Vec::new(),
         }
     }
@@ -53,11 +56,30 @@ impl<T> Parquet<T> {
 
 impl<T: DeserializeOwned> Parquet<T> {
     fn columns(&self) -> Result<Columns> {
-        self.declared.as_ref().map_or_else(|| Columns::of::<T>(&self.names), Declared::columns)
+        if let Some(declared) = &self.declared {
+            return declared.columns();
+        }
+        if codec::Shape::of::<T>().has_address {
+            return Err(Error::configuration(format!(
+                "{} has a network address, whose column would get its bytes instead of its text. Make the field a String, or \
+                 declare it as FieldType::Text in `schema`",
+                std::any::type_name::<T>()
+            )));
+        }
+        Columns::of::<T>(&self.names)
+    }
+
+    fn choices(&self) -> Result<Choices> {
+        let meanings = if self.declared.is_some() { Vec::new() } else { Columns::meanings::<T>(&self.names)? };
+        let open = meanings.into_iter().filter(|(path, _)| !self.types.contains_key(path));
+        Ok(open
+            .filter_map(|(path, meaning)| Some((path, Chosen::for_meaning(meaning)?)))
+            .chain(self.members.clone())
+            .collect())
     }
 
     pub(crate) fn shape(&self) -> Result<Shape> {
-        Shape::new(self.columns()?, &self.types, &self.key)
+        Shape::new(self.columns()?, &self.types, &self.key, &self.choices()?)
     }
 
     /// Returns the description of the columns. Fails if a Parquet file cannot have them.
@@ -65,7 +87,11 @@ impl<T: DeserializeOwned> Parquet<T> {
         let columns = self.columns()?;
         let empty = columns.builder()?.finish()?;
         ArrowWriter::try_new(io::sink(), empty.schema(), None).map_err(failed)?;
-        Ok(if self.types.is_empty() { columns.description().into() } else { self.shape()?.description() })
+        Ok(match self.choices()? {
+            _ if !self.types.is_empty() => self.shape()?.description(),
+            choices if choices.is_empty() => columns.description().into(),
+            choices => shape::describe(&columns, &self.types, &[], &choices),
+        })
     }
 }
 
@@ -75,6 +101,7 @@ impl<T> Clone for Parquet<T> {
             declared: self.declared.clone(),
             names: self.names.clone(),
             types: self.types.clone(),
+            members: self.members.clone(),
             key: self.key.clone(),
             ..Parquet::new()
         }
@@ -92,7 +119,13 @@ impl<T: Serialize + DeserializeOwned + 'static> Encode<T, ValueOnly> for Parquet
         let mut encoded = Vec::with_capacity(USUAL_RECORD_BYTES);
         match &self.declared {
             Some(declared) => declared.encode_whole(record, &mut encoded)?,
-            None => self.encoder.get_or_init(Encoder::default).encode(record, &mut encoded)?,
+            None => {
+                // All records of a type have the same fields, so the first one shows a fault.
+                if self.encoder.get().is_none() {
+                    check_fields(record)?;
+                }
+                self.encoder.get_or_init(Encoder::default).encode(record, &mut encoded)?;
+            }
         }
         if !self.key.is_empty() {
             encoded.insert(0, out.is_removal.into());
@@ -112,22 +145,13 @@ pub(crate) fn frames(mut file: &[u8]) -> impl Iterator<Item = &[u8]> {
     })
 }
 
-/// Returns `None` if the description has no column types.
-fn shape_of(description: &[u8]) -> Result<Option<Shape>> {
-    description.starts_with(b"[").then(|| Shape::from_description(description)).transpose()
-}
-
-/// Refuses a record in the second codec that does not have the structure of its type. It becomes columns after its batch is
-/// committed, when it is too late for that.
-pub(crate) fn check(description: &[u8], records: &Records) -> Result<()> {
-    if let Some(shape) = shape_of(description)? {
-        return shape.check(records, &shape.fields, &[]);
-    }
-    if named(records).next().is_none() {
+/// Refuses a record that does not fit its columns. It becomes columns after its batch is committed, when it is too late for that.
+pub(crate) fn check(description: &[u8], keeps_text: bool, records: &Records) -> Result<()> {
+    if !description.starts_with(b"[") && named(records).next().is_none() {
         return Ok(());
     }
-    let mut builder = Columns::from_description(description)?.nullable().builder()?;
-    named(records).try_for_each(|record| builder.push(record))
+    let (shape, fields) = Shape::of_file(description, keeps_text, &|_| true)?;
+    shape.check(records, &fields, &[], false)
 }
 
 /// Returns the records in the second codec.
@@ -158,18 +182,18 @@ pub(crate) fn rows_of(mut object: Box<dyn FileReader>) -> Result<u64> {
 }
 
 /// Writes the records of files that begin with the same columns. Returns their number.
-pub(crate) fn write(files: &mut dyn Iterator<Item = Result<Vec<u8>>>, object: &mut dyn FileWriter) -> Result<u64> {
+pub(crate) fn write(
+    files: &mut dyn Iterator<Item = Result<Vec<u8>>>,
+    keeps_text: bool,
+    object: &mut dyn FileWriter,
+) -> Result<u64> {
     let files = files.collect::<Result<Vec<_>>>()?;
     let Some(first) = files.first() else { return Ok(0) };
     let description = frames(first).next().unwrap_or_default();
-    let mut columns = match shape_of(description)? {
-        Some(shape) => shape.rows(&shape.fields)?,
-        None => {
-            let columns = Columns::from_description(description)?;
-            let has_gaps = files.iter().flat_map(|file| frames(file).skip(1)).any(|value| columns.lacks_fields(value));
-            Rows::unconverted(&if has_gaps { columns.nullable() } else { columns })?
-        }
-    };
+    let has_gaps =
+        |columns: &Columns| files.iter().flat_map(|file| frames(file).skip(1)).any(|value| columns.lacks_fields(value));
+    let (shape, fields) = Shape::of_file(description, keeps_text, &has_gaps)?;
+    let mut columns = shape.rows(&fields)?;
     let (schema, mut total) = (columns.finish()?.schema(), 0);
     let mut writer =
         ArrowWriter::try_new_with_options(Output(object), schema.clone(), options(&schema)?).map_err(failed)?;

@@ -4,6 +4,8 @@ use std::fmt;
 use std::path::Path;
 #[cfg(feature = "parquet")]
 use std::sync::Arc;
+#[cfg(feature = "parquet")]
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use millpond_connector::cluster::Task;
@@ -28,6 +30,8 @@ use crate::shipper::{Schedule, Shipper, check_age};
 /// Says which pipeline writes below the prefix. Spark and Hive ignore names that begin with `_`, Millpond those that begin with a
 /// dot.
 const OWNER: &str = "_millpond/.owner";
+/// Ends that file if Parquet files have had the chosen types of columns from the beginning.
+const TYPED: &str = "typed columns\n";
 /// Maximum of `object_limit_bytes`: an object is kept in memory.
 const LARGEST_OBJECT_BYTES: u64 = 512 << 20;
 /// How much output may wait for the store on the local disk.
@@ -168,7 +172,8 @@ impl<T: DeserializeOwned> ObjectSink<Parquet<T>> {
     /// Writes Parquet files, which Spark, Trino, DuckDB and Polars read. Needs the feature `parquet`.
     ///
     /// A struct has a column for each field. The elements of a tuple are columns too, and a struct in it contributes its own.
-    /// Enums with data become JSON text. `docs/connectors` has the whole table.
+    /// Times, dates, decimals and UUIDs get columns of their types, and enums with data become JSON text.
+    /// `docs/connectors` has the whole table.
     ///
     /// ```
     /// use millpond::objects::{ObjectSink, Parquet};
@@ -227,8 +232,15 @@ impl<T: DeserializeOwned> ObjectSink<Parquet<T>> {
         self.described()
     }
 
+    /// Says that the numbers of a field are the members of an enum. A column of text gets their names.
+    #[doc(hidden)]
+    pub fn enum_members(mut self, name: String, members: Vec<(i64, String)>) -> Self {
+        self.encoder.members.insert(name, crate::shape::Chosen::Members(members));
+        self.described()
+    }
+
     fn described(mut self) -> Self {
-        self.format = Format::Parquet(self.encoder.describe().map_err(Arc::new));
+        self.format = Format::Parquet(self.encoder.describe().map_err(Arc::new), Arc::default());
         self
     }
 }
@@ -273,7 +285,8 @@ impl<E> ObjectSink<E> {
         } else {
             of_directory.clone()
         };
-        if self.files.write_once(Path::new(OWNER), owner.as_bytes())? == Finished::Created {
+        let note = if self.format.extension() == "parquet" { TYPED } else { "" };
+        if self.files.write_once(Path::new(OWNER), (owner.clone() + note).as_bytes())? == Finished::Created {
             return Ok(());
         }
         let mut found = String::new();
@@ -281,6 +294,11 @@ impl<E> ObjectSink<E> {
             let cannot = |error| Error::new(ErrorKind::Retry, format!("cannot read {OWNER}")).with_source(error);
             std::io::Read::read_to_string(&mut reader, &mut found).map_err(cannot)?;
         }
+        #[cfg(feature = "parquet")]
+        if let Format::Parquet(_, keeps_text) = &self.format {
+            keeps_text.store(!found.ends_with(TYPED), Ordering::Relaxed);
+        }
+        let found = found.strip_suffix(TYPED).unwrap_or(&found);
         if found == owner || found == of_directory {
             return Ok(());
         }
@@ -416,8 +434,8 @@ where
             table.check(&records)?;
         }
         #[cfg(feature = "parquet")]
-        if let Format::Parquet(Ok(description)) = &self.format {
-            crate::parquet::check(description, &records)?;
+        if let Format::Parquet(Ok(description), keeps_text) = &self.format {
+            crate::parquet::check(description, keeps_text.load(Ordering::Relaxed), &records)?;
         }
         if let Some(commits) = &mut self.commits {
             return commits.write(batch, &records);

@@ -2,12 +2,11 @@
 
 use millpond::datum::Token;
 use millpond::kafka::KafkaSource;
-use millpond::schemas::value::datum::{datum, doubt_times};
+use millpond::schemas::value::datum::datum;
 use millpond::schemas::{Debezium, Decoded, SchemaDecoder, is_unavailable};
 use millpond::source::lookup::Lookups;
 use millpond::source::{Decode, RecordRef};
 use millpond::{BoxError, Datum, Graph, Result};
-use millpond_connector::rules::Rules;
 
 use crate::arguments::Arguments;
 use crate::graph::{Stream, compose};
@@ -23,21 +22,20 @@ pub(crate) fn add<'g>(
     plain: documents::Decode,
 ) -> Result<Stream<'g>> {
     let registry = source.part("registry")?.map(|registry| schemas::registry(&registry)).transpose()?;
-    let part = |format: String, fields| Part {
+    let part = |format: String| Part {
         schemas: registry.as_ref().filter(|_| format != "bytes").map(|one| one.decoder()),
         format,
-        fields,
     };
-    let mut value = part(node.optional("value_format")?.unwrap_or_default(), node.optional("value_fields")?);
+    let mut value = part(node.optional("value_format")?.unwrap_or_default());
     if let Some(reader) = source.part("reader_schema")? {
         value.schemas = value.schemas.map(|decoder| decoder.reader_schema(schemas::schema(&reader)?)).transpose()?;
     }
     let shape = match node.optional("key_format")? {
         _ if node.text("format")? != "typed" => Shape::Plain(plain, node.flag("is_optional")?),
         _ if source.flag("debezium")? => {
-            Shape::Changes(registry.as_ref().map_or_else(Debezium::json, Debezium::with_registry), value.fields)
+            Shape::Changes(registry.as_ref().map_or_else(Debezium::json, Debezium::with_registry))
         }
-        Some(key) => Shape::Whole(part(key, None), value),
+        Some(key) => Shape::Whole(part(key), value),
         None => Shape::Values(value),
     };
     let (name, decoder) = (
@@ -67,18 +65,14 @@ enum Shape {
     Plain(documents::Decode, bool),
     Values(Part),
     Whole(Part, Part),
-    Changes(Debezium<Datum, (Datum, Vec<Datum>)>, Read),
+    Changes(Debezium<Datum, (Datum, Vec<Datum>)>),
 }
-
-/// The fields of a record that the program reads, unless it reads all.
-type Read = Option<Vec<String>>;
 
 /// Reads keys or values.
 struct Part {
     /// Of those without the id of a schema.
     format: String,
     schemas: Option<SchemaDecoder<()>>,
-    fields: Read,
 }
 
 impl Part {
@@ -87,11 +81,10 @@ impl Part {
         match (self.schemas.as_ref().filter(|schemas| !record.is_key() || schemas.has_id(record)), &*self.format) {
             _ if record.value().is_none() => Ok(Datum::default()),
             (Some(schemas), _) => schemas.read(record, |decoded| match decoded {
-                Decoded::Value(value) => {
-                    doubt_times(&value, self.fields.as_deref());
-                    Ok(datum(&value, with_names))
+                Decoded::Value(value) => Ok(datum(&value, with_names)),
+                Decoded::Json(json, _) => {
+                    documents::parse::<true>(&RecordRef::new("", 0, 0, Some(json)).with_legacy(record.legacy()))
                 }
-                Decoded::Json(json, _) => documents::parse::<true>(&RecordRef::new("", 0, 0, Some(json))),
             }),
             (None, "bytes") => Ok(bytes(record.value())),
             (None, "text") => Ok(record.text()?.into()),
@@ -115,11 +108,10 @@ impl Decoder {
                 let parts = [&[key, value.decode(record, self.with_names)?][..], &details(record)].concat();
                 compose(Token::Tuple(parts.len()), &parts)
             }
-            Shape::Changes(debezium, fields) => {
+            Shape::Changes(debezium) => {
                 let change = debezium.read(
                     record,
                     |named, key| {
-                        doubt_times(key, None);
                         Ok(if self.has_named_key {
                             datum(&key.clone().meaning(named.clone()), false)
                         } else {
@@ -127,13 +119,12 @@ impl Decoder {
                         })
                     },
                     |row| {
-                        doubt_times(row, fields.as_deref());
                         let omitted = row.fields().into_iter().flatten().filter(|(_, column)| is_unavailable(column));
                         Ok((datum(row, false), omitted.map(|(name, _)| Datum::from(&**name)).collect()))
                     },
                 )?;
                 let (row, omitted) = change.row.unwrap_or_default();
-                if omitted.is_empty() || Rules::of_batch() < Rules::Third {
+                if omitted.is_empty() {
                     Datum::pair(&change.key, &row)
                 } else {
                     compose(Token::Tuple(3), &[change.key, row, crate::graph::list(&omitted)])
@@ -148,7 +139,7 @@ impl Decode for Decoder {
 
     fn decode(&self, record: &RecordRef<'_>) -> Result<Datum, BoxError> {
         if let Shape::Plain(decode, is_optional) = self.shape
-            && !(is_optional && record.value().is_none() && Rules::of_batch() > Rules::First)
+            && !(is_optional && record.value().is_none() && !record.legacy().records.tombstone_is_malformed)
         {
             return decode(record);
         }
@@ -163,7 +154,7 @@ impl Decode for Decoder {
             Shape::Plain(..) => Lookups::default(),
             Shape::Values(value) => value.lookups(),
             Shape::Whole(key, value) => Lookups { key: key.lookups().value, ..value.lookups() },
-            Shape::Changes(debezium, _) => debezium.lookups(),
+            Shape::Changes(debezium) => debezium.lookups(),
         }
     }
 }

@@ -13,6 +13,7 @@ pub(crate) fn sink(options: &Arguments<'_>) -> Result<(AnySink, Parquet<Datum>)>
     Ok(match &*options.text("kind")? {
         "parquet" => {
             let parquet = ObjectSink::parquet(files()?).schema(schema(options.get("fields")?)?);
+            let parquet = with_members(parquet, options, ObjectSink::enum_members)?;
             parts(objects(with_types(parquet, options, ObjectSink::column_type)?, options)?)
         }
         "delta" => {
@@ -44,6 +45,7 @@ fn with_types<S>(mut sink: S, options: &Arguments<'_>, set: impl Fn(S, String, C
             "local_timestamp" => ColumnType::LocalTimestamp,
             "date" => ColumnType::Date,
             "time" => ColumnType::Time,
+            "text" => ColumnType::Text,
             "uuid" => ColumnType::Uuid,
             _ => ColumnType::Decimal { precision, scale },
         };
@@ -52,8 +54,16 @@ fn with_types<S>(mut sink: S, options: &Arguments<'_>, set: impl Fn(S, String, C
     Ok(sink)
 }
 
+type Members = Vec<(i64, String)>;
+
+fn with_members<S>(sink: S, options: &Arguments<'_>, set: impl Fn(S, String, Members) -> S) -> Result<S> {
+    let enums = options.get::<Vec<(String, Members)>>("enums")?;
+    Ok(enums.into_iter().fold(sink, |sink, (name, members)| set(sink, name, members)))
+}
+
 fn table<F>(sink: TableSink<Datum, F>, options: &Arguments<'_>) -> Result<TableSink<Datum, F>> {
     let mut sink = with_types(sink.schema(schema(options.get("fields")?)?), options, TableSink::column_type)?;
+    sink = with_members(sink, options, TableSink::enum_members)?;
     sink = options.set::<_, Vec<String>>(sink, "partition_by", TableSink::partition_by)?;
     sink = options.set::<_, Vec<String>>(sink, "upsert", TableSink::upsert)?;
     sink = options.set_each(sink, "properties", TableSink::property)?;
@@ -77,6 +87,7 @@ fn field_type(kind: &str, parts: &[(String, FieldType)]) -> Result<FieldType> {
         ("int64", _) => FieldType::I64,
         ("float32", _) => FieldType::F32,
         ("float64", _) => FieldType::F64,
+        ("number", _) => FieldType::Number,
         ("text", _) => FieldType::Text,
         ("bytes", _) => FieldType::Bytes,
         ("json", _) => FieldType::Json,

@@ -15,7 +15,6 @@ import pytest
 from conftest import ROOT, lines_in
 from millpond.testing import Pond
 from pipelines import collect
-from test_doubts import counted, refusal
 from test_mirrors import kept, wait
 from test_registries import application, kafka  # noqa: F401
 from test_schemas import record
@@ -104,7 +103,7 @@ ROWS += [Parsed(views=2, settings=json.dumps(LARGE["settings"][1]), body=BODY, i
 @pytest.mark.parametrize("row", ROWS, ids=lambda row: type(row).__name__)
 def test_an_update_keeps_the_large_value_of_each_type(row, is_backlog):
     insert, update = fed(*recorded("kinds")[:2])
-    with Pond(lambda app: collect(app.table("in", UNREAD, type(row)).updates().map_values(repr)), edition=2) as pond:
+    with Pond(lambda app: collect(app.table("in", UNREAD, type(row)).updates().map_values(repr))) as pond:
         for batch in [[insert, update, update]] if is_backlog else [[insert], [update], [update]]:
             pond.feed("in", batch).tick().crash()
         assert pond.output("out")[-1] == (1, repr(row))
@@ -112,7 +111,7 @@ def test_an_update_keeps_the_large_value_of_each_type(row, is_backlog):
 
 @pytest.mark.parametrize("with_schemas", [True, False])
 def test_a_dict_keeps_all_that_debezium_marks(with_schemas):
-    with Pond(lambda app: collect(app.table("in", UNREAD, dict).updates()), edition=2) as pond:
+    with Pond(lambda app: collect(app.table("in", UNREAD, dict).updates())) as pond:
         for one in recorded("kinds", with_schemas=with_schemas)[:2]:
             pond.feed("in", fed(one)).tick().crash()
         (_, first), (_, second) = pond.output("out")
@@ -142,7 +141,7 @@ WAYS = {
 @pytest.mark.parametrize("way", WAYS)
 def test_a_large_value_is_restored_or_refused_behind_any_operator(way):
     def output(update):
-        with Pond(lambda app: collect(WAYS[way](app.source("in", UNREAD, Document))), edition=2) as pond:
+        with Pond(lambda app: collect(WAYS[way](app.source("in", UNREAD, Document)))) as pond:
             return pond.feed("in", fed(INSERT)).tick().crash().feed("in", fed(update)).tick().output("out")
 
     wanted = output(change("u", id=1, views=2, body=BODY))
@@ -152,25 +151,11 @@ def test_a_large_value_is_restored_or_refused_behind_any_operator(way):
         assert way not in ("to_table", "shuffle", "split_errors") and "Debezium" in str(error) and "body" in str(error)
 
 
-def test_omitted_value():
-    def run(way, edition=1, is_allowed=False):
-        def build(app):
-            if is_allowed:
-                app.allow("omitted_value", "in")
-            collect(WAYS[way](app.source("in", UNREAD, Document)))
-
-        with Pond(build, edition=edition) as pond:
-            pond.feed("in", fed(INSERT)).tick().feed("in", fed(UPDATE)).tick().crash()
-            return counted(pond), pond.output("out")[-1][1]
-
-    assert run("shuffle") == ([], Document(2, BODY))
-    assert run("tuple") == ([("omitted_value", "in", 1, False)], (2, BODY))
-    assert run("no table", 2, is_allowed=True) == ([("omitted_value", "in", 1, True)], Document(2, PLACEHOLDER))
-    with refusal("omitted_value", "in"):
-        run("tuple", 2)
-    for way in "no table", "derived", "beside a table":
-        with pytest.raises(mp.Error, match="omitted_value"):
-            run(way)
+@pytest.mark.parametrize("way", ["tuple", "no table", "derived", "beside a table"])
+def test_a_placeholder_does_not_reach_a_function_or_a_sink(way):
+    pond = Pond(lambda app: collect(WAYS[way](app.source("in", UNREAD, Document))))
+    with pytest.raises(mp.Error, match="column `body` has Debezium's placeholder"), pond:
+        pond.feed("in", fed(INSERT)).tick().feed("in", fed(UPDATE)).tick()
 
 
 @dataclass
@@ -185,13 +170,13 @@ class ViewsModel(pydantic.BaseModel):
 @pytest.mark.parametrize("cls", [Views, ViewsModel])
 @pytest.mark.parametrize("way", ["to_table", "no table"])
 def test_a_class_without_the_large_columns_needs_no_earlier_row(way, cls):
-    with Pond(lambda app: collect(WAYS[way](app.source("in", UNREAD, cls))), edition=2) as pond:
+    with Pond(lambda app: collect(WAYS[way](app.source("in", UNREAD, cls)))) as pond:
         assert pond.feed("in", fed(recorded("kinds")[1])).tick().output("out") == [(1, cls(views=2))]
 
 
 def test_a_text_that_mentions_the_placeholder_is_data():
     row = {"id": 1, "body": f"About {PLACEHOLDER}", "words": [PLACEHOLDER, "more"], "ints": [95, 95]}
-    with Pond(lambda app: collect(app.source("in", UNREAD, dict)), edition=2) as pond:
+    with Pond(lambda app: collect(app.source("in", UNREAD, dict))) as pond:
         assert pond.feed("in", fed(change("u", **row))).tick().output("out") == [(1, row)]
 
 
@@ -225,7 +210,7 @@ def test_a_changed_key_keeps_large_values_with_each_converter_of_headers(name, k
 FOLLOWS = """
 import sys, millpond as mp
 brokers, topic = sys.argv[1:]
-app = mp.StreamingContext(topic, directory="pond", batch_interval=0.05, edition=2, task_attempts=1)
+app = mp.StreamingContext(topic, directory="pond", batch_interval=0.05, task_attempts=1)
 app.table("in", mp.KafkaSource(brokers, topic).debezium(int), dict).updates().sink("out", mp.FileSink("out", format="json"))
 app.run()
 """

@@ -19,7 +19,7 @@ import duckdb_extension_delta
 import millpond as mp
 import pydantic
 import pytest
-from conftest import server_of, until
+from conftest import server_of
 
 
 @functools.cache
@@ -118,12 +118,12 @@ def test_a_model_and_column_types_choose_the_columns(tmp_path):
 @pytest.mark.parametrize(
     ("annotation", "value", "message"),
     [
-        (list[Line], [Line(Decimal(1) / 3, None)], "cell.price has more than 18 digits"),
         (datetime, datetime(2026, 1, 1), "local_timestamp"),
-        (Decimal, f"0.{1:020}", "cell has more than 18 digits"),
         (int, None, "cell"),
         (int, 2**63, "64 bits"),
         (int, "1", "cell"),
+        (int | float, 2**53 + 1, "without rounding"),
+        (Decimal, Decimal(10**20), "38 digits"),
     ],
 )
 def test_a_value_that_does_not_fit_is_refused(tmp_path, annotation, value, message):
@@ -193,6 +193,43 @@ def test_a_year_needs_four_digits(tmp_path, kind, text):
         write(tmp_path, mp.DeltaSink(tmp_path / "t", {"at": str}, column_types={"at": kind}), {"at": text})
 
 
-def test_milliseconds_that_look_like_seconds_are_reported(tmp_path, caplog):
-    write(tmp_path, mp.DeltaSink(tmp_path / "t", {"at": int}, column_types={"at": "timestamp"}), {"at": 1_700_000_000})
-    until("the warning", lambda: "column `at` takes milliseconds" in caplog.text)
+@pytest.mark.parametrize("number", [1_700_000_000, 1_700_000_000_000_000])
+def test_a_timestamp_refuses_seconds_and_microseconds(tmp_path, number):
+    with pytest.raises(mp.Error, match="counts milliseconds") as caught:
+        write(tmp_path, mp.DeltaSink(tmp_path / "t", {"at": int}, column_types={"at": "timestamp"}), {"at": number})
+    assert str(number) not in str(caught.value)
+
+
+@pytest.mark.parametrize(
+    ("annotation", "kind", "value", "wanted"),
+    [
+        (Decimal, "decimal(10, 2)", Decimal("5.9381"), Decimal("5.94")),
+        (Decimal, "decimal(10, 2)", Decimal("-0.005"), Decimal("-0.01")),
+        (Decimal, None, Decimal(2) / 3, Decimal("0.666666666666666667")),
+        (str, "local_timestamp", "2026-12-01T10:00:00.123456789", datetime(2026, 12, 1, 10, 0, 0, 123456)),
+        (float, None, 2**53 + 1, 2.0**53),
+        (Any, None, "a", '"a"'),
+        (Any, None, [float("nan")], "[null]"),
+    ],
+)
+def test_a_value_gets_the_form_of_its_column(tmp_path, annotation, kind, value, wanted):
+    write(tmp_path, mp.ParquetSink(tmp_path / "t", {"v": annotation}, column_types=kind and {"v": kind}), {"v": value})
+    assert read(f"'{tmp_path}/t/*.parquet'") == [{"v": wanted}]
+
+
+def test_a_duration_does_not_fit_a_float(tmp_path):
+    with pytest.raises(mp.Error, match=r"total_seconds\(\)"):
+        write(tmp_path, mp.DeltaSink(tmp_path / "t", {"v": float}), {"v": timedelta(seconds=90)})
+
+
+class Level(enum.IntEnum):
+    LOW = 1
+    HIGH = 3
+
+
+def test_an_int_enum_gets_numbers_in_a_new_column_and_names_in_one_of_text(tmp_path):
+    write(tmp_path / "a", mp.DeltaSink(tmp_path / "t", {"old": str}, upsert="old"), {"old": "HIGH"})
+    columns = {"old": Level, "new": Level | None, "all": list[Level], "text": Level}
+    sink = mp.DeltaSink(tmp_path / "t", columns, upsert="old", column_types={"text": "text"})
+    write(tmp_path / "a", sink, (Level.HIGH, Level.HIGH, [Level.LOW], Level.LOW))
+    assert read(f"delta_scan('{tmp_path}/t')") == [{"old": "HIGH", "new": 3, "all": [1], "text": "LOW"}]

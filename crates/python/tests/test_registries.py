@@ -18,9 +18,9 @@ from confluent_kafka.schema_registry.avro import AvroDeserializer, AvroSerialize
 from confluent_kafka.schema_registry.protobuf import ProtobufSerializer
 from confluent_kafka.serialization import SerializationContext
 from google.protobuf import descriptor_pb2, descriptor_pool, message_factory
+from rigs import first_in, rig  # noqa: F401
 from servers import mock_registry
 from test_connectors import create
-from test_doubts_values import first_in, refused, rig  # noqa: F401
 from test_mirrors import context, kept, wait
 from test_schemas import BY_TOPIC, record
 
@@ -28,7 +28,7 @@ from test_schemas import BY_TOPIC, record
 
 
 def application(directory, name=None, **options):
-    small = {"batch_interval": 0.02, "state_backend": "memory", "log_segment_bytes": 1 << 20, "edition": 2}
+    small = {"batch_interval": 0.02, "state_backend": "memory", "log_segment_bytes": 1 << 20}
     return context(directory, name or "app-" + uuid4().hex[:8], **small | options)
 
 
@@ -172,14 +172,15 @@ def test_a_reader_schema_takes_its_name_in_any_namespace_and_its_aliases(kafka, 
     assert "Refunded" in errors[0]
 
 
-def test_branch_by_fields(kafka, rig):
+def test_a_class_needs_the_name_or_an_alias_of_its_branch(kafka, rig):
     def writing(branch):
         schema = mp.Schema.avro([record("Shipped", order="long", carrier="string"), branch])
         return rig.writes(rig.topic(kafka.by_confluent, value_format=kafka.format(schema)), Paid(17, 500))
 
-    assert refused("branch_by_fields", "out", writing(REFUNDED)) == ORDER
+    with pytest.raises(mp.ConfigurationError, match="no branch of the union is named Paid"):
+        writing(REFUNDED)
     for branch in PAID, REFUNDED | {"aliases": ["Paid"]}:
-        assert writing(branch)(edition=2) == ([], ORDER)
+        assert writing(branch) == ORDER
 
 
 def test_the_id_in_a_header_is_forwarded_only_with_the_bytes_that_it_describes(kafka, tmp_path):

@@ -5,7 +5,7 @@ import signal
 import struct
 import urllib.request
 from dataclasses import dataclass
-from datetime import time, timedelta
+from datetime import datetime, time, timedelta, timezone
 from decimal import Decimal
 from uuid import uuid4
 
@@ -14,6 +14,7 @@ import pydantic
 import pytest
 from conftest import PACKAGE, lines_in, put, server_of
 from google.protobuf import duration_pb2, struct_pb2
+from rigs import rig  # noqa: F401
 from table_of_types import (
     DURATION,
     NOT_FROM_CSV,
@@ -32,13 +33,13 @@ from table_of_types import (
 )
 from test_changes import psql
 from test_connectors import create, produce
-from test_doubts_times import CUT, FINE, Paid, PaidModel
-from test_doubts_values import Measure, MeasureModel, changed, refused, rig  # noqa: F401
 from test_lake import read
 from test_mirrors import kept, wait
 from test_schemas import in_avro, of_avro, url  # noqa: F401
 
 # ruff: noqa: F811
+
+CUT = datetime(2026, 5, 6, 13, 0, 14, 123456, timezone.utc)
 
 
 @pytest.fixture(scope="module")
@@ -74,17 +75,17 @@ def test_a_table_of_types_passes_every_sink_and_every_source_with_a_kill(brokers
 
 @pytest.mark.parametrize("number", [0, 1])
 def test_csv_refuses_what_it_cannot_carry(number, rig, tmp_path):
-    rig.writes(lambda _: (mp.FileSink(tmp_path / "csv", format="csv"), list), row(number))(edition=2)
+    rig.writes(lambda _: (mp.FileSink(tmp_path / "csv", format="csv"), list), row(number))
     with pytest.raises(mp.Error, match=NOT_FROM_CSV["photo"][number]):
-        rig.reads(lambda _: mp.FileSource(tmp_path / "csv/batch-*/*", format="csv"), Row)(edition=2)
+        rig.reads(lambda _: mp.FileSource(tmp_path / "csv/batch-*/*", format="csv"), Row)
 
 
-def test_cut_decimal_in_iceberg(rig, catalog):
+def test_iceberg_rounds_a_decimal(rig, catalog):
     def target(name):
         sink = mp.IcebergSink(catalog, f"shop.{name}", {"v": Decimal}, column_types={"v": "decimal(6, 2)"})
         return sink, lambda: in_iceberg(catalog, name)
 
-    assert refused("cut_decimal", "out:v", rig.writes(target, {"v": Decimal("1.239")})) == [{"v": Decimal("1.23")}]
+    assert rig.writes(target, {"v": Decimal("1.239")}) == [{"v": Decimal("1.24")}]
 
 
 @pytest.fixture
@@ -116,39 +117,34 @@ def in_field_1(message):
     return bytes([10, message.ByteSize()]) + message.SerializeToString()
 
 
-def read_as(rig, edition, source, *classes):
-    """Returns the first record as each class. Without doubts."""
-    app, _ = rig.application(edition)
+def read_as(rig, source, *classes):
+    """Returns the first record as each class."""
+    app, _ = rig.application()
     seen = [kept(app.source(f"in-{number}", source, cls)) for number, cls in enumerate(classes)]
     with app.start() as running:
         wait(running, "the records", lambda: all(seen))
-    assert running.doubts() == []
     return [records[0] for records in seen]
 
 
-def test_enum_by_name_in_avro_changes_only_what_takes_both_forms(rig, avro):
-    assert changed("enum_by_name", "out:Status", rig.writes(avro(v="string"), {"v": Status.PAID})) == (
-        {"v": "PAID"},
-        {"v": "paid"},
-    )
+def test_a_string_of_avro_gets_the_value_of_a_member(rig, avro):
+    assert rig.writes(avro(v="string"), {"v": Status.PAID}) == {"v": "paid"}
 
 
-@pytest.mark.parametrize("edition", [1, 2])
-def test_a_schema_takes_the_name_or_the_value_of_a_member_whichever_fits(edition, rig, avro, protobuf):
+def test_a_schema_takes_the_name_or_the_value_of_a_member_whichever_fits(rig, avro, protobuf):
     members = {"value": Status.PAID, "upper": Status.PAID, "number": Level.HIGH, "level": Level.HIGH}
     names = {"type": "enum", "name": "Names", "symbols": ["PAID", "HIGH"]}
     target = avro(value=["null", STATUS], upper=names, number="int", level="Names")
-    assert rig.writes(target, members)(edition=edition)[1] == {"value": "paid", "upper": "PAID", "number": 20, "level": "HIGH"}
+    assert rig.writes(target, members) == {"value": "paid", "upper": "PAID", "number": 20, "level": "HIGH"}
     enums = "enum Values { open = 0; paid = 1; } enum Names { NONE = 0; PAID = 2; HIGH = 3; OTHER = 20; }"
     target = protobuf(f"{enums} Values value = 1; Names upper = 2; int32 number = 3; Names level = 4;")
-    assert rig.writes(target, members)(edition=edition)[1] == bytes([8, 1, 16, 2, 24, 20, 32, 3])
+    assert rig.writes(target, members) == bytes([8, 1, 16, 2, 24, 20, 32, 3])
 
 
 def test_a_duration_takes_the_unit_of_its_field_in_avro(rig, avro):
-    fields = {"ms": logical("int", "time-millis"), "us": logical("long", "time-micros"), "span": DURATION, "plain": "long"}
+    fields = {"ms": logical("int", "time-millis"), "us": logical("long", "time-micros"), "span": DURATION}
     fields |= {"optional": ["null", fields["ms"]]}
-    wanted = dict.fromkeys(fields, time(0, 0, 9)) | {"span": timedelta(seconds=9), "plain": 9_000_000}
-    assert rig.writes(avro(**fields), dict.fromkeys(fields, timedelta(seconds=9)))() == ([], wanted)
+    wanted = dict.fromkeys(fields, time(0, 0, 9)) | {"span": timedelta(seconds=9)}
+    assert rig.writes(avro(**fields), dict.fromkeys(fields, timedelta(seconds=9))) == wanted
 
 
 @pytest.mark.parametrize(
@@ -159,47 +155,53 @@ def test_a_duration_takes_the_unit_of_its_field_in_avro(rig, avro):
         (DURATION, timedelta(microseconds=1500), timedelta(milliseconds=1)),
     ],
 )
-def test_a_coarser_field_of_avro_is_doubted(field, value, wanted, rig, avro):
-    assert refused("cut_time", "out", rig.writes(avro(v=field), {"v": value})) == {"v": wanted}
-    assert rig.writes(avro(v=field), {"v": wanted})(edition=2) == ([], {"v": wanted})
+def test_a_coarser_field_of_avro_cuts_a_time(field, value, wanted, rig, avro):
+    assert rig.writes(avro(v=field), {"v": value}) == {"v": wanted}
 
 
 @dataclass
-class Unrelated:
-    other: int = 0
+class Paid:
+    v: datetime
 
 
-def test_the_nanoseconds_of_protobuf_are_doubted_where_a_class_takes_them(rig, protobuf, brokers, url):
+class PaidModel(pydantic.BaseModel):
+    v: pydantic.AwareDatetime | None
+
+
+def test_the_nanoseconds_of_protobuf_are_cut(rig, protobuf, brokers, url):
     def source_of(field, value):
-        _, message = rig.writes(protobuf(f"google.protobuf.{field} v = 1;", lambda message: message), {"v": value})(edition=2)
+        message = rig.writes(protobuf(f"google.protobuf.{field} v = 1;", lambda message: message), {"v": value})
         return mp.KafkaSource(brokers, message.topic(), registry=mp.SchemaRegistry(url))
 
-    times, spans = source_of("Timestamp", FINE), source_of("Duration", {"seconds": 1, "nanos": 1})
-    for cls, wanted in (Paid, Paid(CUT)), (PaidModel, PaidModel(v=CUT)), (dict, {"v": CUT}):
-        assert refused("cut_time", "in", rig.reads(lambda _: times, cls)) == wanted
-    assert refused("cut_time", "in", rig.reads(lambda _: spans, Call)) == Call(timedelta(seconds=1))
-    assert read_as(rig, 2, times, Unrelated) == [Unrelated()]
-    assert read_as(rig, 2, spans, Parts) == [Parts({"seconds": 1, "nanos": 1})]
+    times, spans = source_of("Timestamp", "2026-05-06T13:00:14.123456911Z"), source_of("Duration", {"seconds": 1, "nanos": 1})
+    assert read_as(rig, times, Paid, PaidModel, dict) == [Paid(CUT), PaidModel(v=CUT), {"v": CUT}]
+    assert read_as(rig, spans, Call, Parts) == [Call(timedelta(seconds=1)), Parts({"seconds": 1, "nanos": 1})]
 
 
 def test_the_duration_of_avro_refuses_a_negative_one(rig, avro):
     with pytest.raises(mp.Error, match="span"):
-        rig.writes(avro(span=DURATION), {"span": timedelta(seconds=-1)})()
+        rig.writes(avro(span=DURATION), {"span": timedelta(seconds=-1)})
 
 
-@pytest.mark.parametrize("kind", ["avro", "protobuf"])
-def test_duration_as_number_in_a_schema(kind, rig, avro, protobuf):
-    target, wanted = (
-        (avro(v="double"), {"v": 90e6}) if kind == "avro" else (protobuf("double v = 1;"), struct.pack("<Bd", 9, 90e6))
-    )
-    assert refused("duration_as_number", "out", rig.writes(target, {"v": timedelta(seconds=90)})) == wanted
+def test_a_number_of_a_schema_refuses_a_duration(rig, avro, protobuf):
+    for target in avro(v="double"), avro(v=["null", "long"]), protobuf("double v = 1;"), protobuf("int64 v = 1;"):
+        with pytest.raises(mp.ConfigurationError, match="total_seconds"):
+            rig.writes(target, {"v": timedelta(seconds=90)})
 
 
-@pytest.mark.parametrize("cls", [Measure, MeasureModel])
-def test_rounded_integer_from_avro(cls, rig, brokers, url, topic):
+@dataclass
+class Measure:
+    v: float
+
+
+class MeasureModel(pydantic.BaseModel):
+    v: float
+
+
+def test_a_float_gets_the_value_that_is_nearest_to_an_integer_of_avro(rig, brokers, url, topic):
     produce(brokers, topic, [in_avro(url, topic, record("Row", v="long"))({"v": 2**53 + 1})])
-    run = rig.reads(lambda _: mp.KafkaSource(brokers, topic, registry=mp.SchemaRegistry(url)), cls)
-    assert refused("rounded_integer", "in", run) == cls(v=2**53)
+    source = mp.KafkaSource(brokers, topic, registry=mp.SchemaRegistry(url))
+    assert read_as(rig, source, Measure, MeasureModel) == [Measure(2**53), MeasureModel(v=2**53)]
 
 
 @dataclass
@@ -219,32 +221,25 @@ class Parts:
 def test_the_duration_of_protobuf_is_a_timedelta_or_its_record(rig, protobuf, brokers, url):
     span, parts = timedelta(seconds=-90.5), {"seconds": -90, "nanos": -500_000_000}
     for written in Call(span), CallModel(v=span), Parts(parts):
-        _, message = rig.writes(protobuf("google.protobuf.Duration v = 1;", lambda message: message), written)()
+        message = rig.writes(protobuf("google.protobuf.Duration v = 1;", lambda message: message), written)
         assert message.value()[6:] == in_field_1(duration_pb2.Duration(**parts))
     source = mp.KafkaSource(brokers, message.topic(), registry=mp.SchemaRegistry(url))
-    assert read_as(rig, 1, source, Call, CallModel, Parts, dict) == [Call(span), CallModel(v=span), Parts(parts), {"v": parts}]
+    assert read_as(rig, source, Call, CallModel, Parts, dict) == [Call(span), CallModel(v=span), Parts(parts), {"v": parts}]
 
 
 def test_the_duration_of_avro_is_a_timedelta_or_its_record(rig, brokers, url, topic):
     span, parts = timedelta(days=2, seconds=1.5), {"months": 0, "days": 2, "millis": 1500}
     produce(brokers, topic, [in_avro(url, topic, record("Row", v=DURATION))({"v": struct.pack("<3I", 0, 2, 1500)})])
     source = mp.KafkaSource(brokers, topic, registry=mp.SchemaRegistry(url))
-    assert read_as(rig, 1, source, Call, CallModel, Parts, dict) == [Call(span), CallModel(v=span), Parts(parts), {"v": parts}]
+    assert read_as(rig, source, Call, CallModel, Parts, dict) == [Call(span), CallModel(v=span), Parts(parts), {"v": parts}]
 
 
-def test_wrapped_json(rig, protobuf, brokers, url):
+def test_a_struct_of_protobuf_is_a_plain_value(rig, protobuf, brokers, url):
     plain, target = {"a": [1.5, "x", None, True, {"b": None}]}, protobuf("google.protobuf.Struct v = 1;", lambda message: message)
-    _, message = rig.writes(target, {"v": plain})(edition=2)
+    message = rig.writes(target, {"v": plain})
     (wanted := struct_pb2.Struct()).update(plain)
     assert message.value()[6:] == in_field_1(wanted)
-    run = rig.reads(lambda _: mp.KafkaSource(brokers, message.topic(), registry=mp.SchemaRegistry(url)), dict)
-    (shown, wrapped), (allowed, same) = run(), run(edition=2, allowed=[("wrapped_json", "in")])
-    assert [(doubt, place, flag) for doubt, place, _, flag in shown + allowed] == [
-        ("wrapped_json", "in", flag) for flag in (False, True)
-    ]
-    assert same == wrapped and wrapped["v"]["fields"]["a"]["list_value"]["values"][0]["number_value"] == 1.5
-    assert run(edition=2) == ([], {"v": plain})
-    assert rig.writes(target, wrapped)()[1].value()[6:] == in_field_1(wanted)
+    assert read_as(rig, mp.KafkaSource(brokers, message.topic(), registry=mp.SchemaRegistry(url)), dict) == [{"v": plain}]
 
 
 @dataclass(frozen=True)
@@ -328,4 +323,4 @@ class Order(pydantic.BaseModel):
 def test_avro_takes_a_model_by_its_aliases_or_its_names(number, name, own_json, rig, avro):
     target = avro(own_json, **{number: "long"}, buyer=["null", record("Buyer", **{name: "string"})], photo="bytes")
     order = Order(orderId=7, buyer=Buyer(fullName="Ann"), photo=b"\xff")
-    assert rig.writes(target, order)(edition=2) == ([], {number: 7, "buyer": {name: "Ann"}, "photo": b"\xff"})
+    assert rig.writes(target, order) == {number: 7, "buyer": {name: "Ann"}, "photo": b"\xff"}

@@ -172,7 +172,7 @@ def test_a_removed_key_is_returned_on_request_and_the_state_stays_the_same():
 @pytest.mark.parametrize(
     ("source", "advice"),
     [
-        (mp.KafkaSource("kafka:9092", "in"), "tombstone of the key `[7]`, which needs an optional type"),
+        (mp.KafkaSource("kafka:9092", "in"), "It is a tombstone, which needs an optional type"),
         (mp.KafkaSource("kafka:9092", "in", registry=mp.SchemaRegistry("http://registry")), "needs an optional type"),
         (mp.KafkaSource("kafka:9092", "in").records(int), "its key, whose type you pass to records()"),
     ],

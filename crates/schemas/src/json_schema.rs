@@ -1,6 +1,6 @@
 //! Checks JSON against its schema before it is written.
 
-use boon::{Compiler, Draft, SchemaIndex, Schemas, SchemeUrlLoader};
+use boon::{Compiler, Draft, ErrorKind, SchemaIndex, Schemas, SchemeUrlLoader, ValidationError};
 use millpond_connector::BoxError;
 use serde_json::Value as Json;
 
@@ -41,6 +41,21 @@ impl crate::schema::Writer for JsonSchema {
     fn append(&self, value: &Value<'_>, out: &mut Vec<u8>) -> Result<(), BoxError> {
         let json = value.bytes().unwrap_or_default();
         out.extend(&*json);
-        self.schemas.validate(&serde_json::from_slice(&json)?, self.root).map_err(|error| error.to_string().into())
+        self.schemas.validate(&serde_json::from_slice(&json)?, self.root).map_err(|error| first_fault(&error).into())
+    }
+}
+
+/// Describes the first part that breaks the schema. Most messages of the validator quote the value.
+fn first_fault(error: &ValidationError<'_, '_>) -> String {
+    if let Some(cause) = error.causes.first() {
+        return first_fault(cause);
+    }
+    // The place in the schema names the field. That in the record could have the keys of a map.
+    let place = error.schema_url.rsplit_once('#').map_or("", |(_, place)| place);
+    match &error.kind {
+        kind @ (ErrorKind::Type { .. } | ErrorKind::Required { .. } | ErrorKind::AdditionalProperties { .. }) => {
+            format!("at `#{place}`: {kind}")
+        }
+        kind => format!("at `#{place}`: a value breaks `{}`", kind.keyword_path().map_or("false", |path| path.keyword)),
     }
 }

@@ -1,5 +1,5 @@
 //! The values of a program: how Millpond stores them, writes them as JSON, and turns them into the cells of other systems.
-//! The errors, doubts and rules that this takes are here too.
+//! The errors that this takes are here too.
 //!
 //! Use `millpond`, or `millpond-connector` for a connector. Both re-export what a program needs of this crate.
 
@@ -14,7 +14,11 @@ pub mod error;
 pub mod guard;
 pub mod json;
 #[doc(hidden)]
+pub mod legacy;
+#[doc(hidden)]
 pub mod printable;
+#[doc(hidden)]
+pub mod reasons;
 pub mod recorded;
 #[doc(hidden)]
 pub mod remedy;

@@ -2,11 +2,9 @@
 
 use std::collections::BTreeMap;
 
-use millpond::Doubt;
 use millpond::schemas::{Debezium, DebeziumChange};
 use millpond_chaos::{Outgoing, Producer};
 
-use super::harness::three_ways;
 use super::*;
 
 const BODY: &str = "A text that is stored outside of its row";
@@ -57,11 +55,11 @@ fn an_update_and_a_changed_key_keep_the_large_value_of_each_type() {
     }
     let row = |count: usize, views: i32| {
         let topic = recorded("kinds", count);
-        let found = first(Way::With, |graph| {
+        let found = first(|graph| {
             let updates = changes::<i32, Kinds>(graph, &topic).to_table("rows").updates();
             updates.flat_map(move |(key, row)| row.filter(|row| row.views == views).map(|row| (key, row)))
         });
-        found.unwrap().1
+        found.unwrap()
     };
     let (_, inserted) = row(1, 1);
     assert_eq!((inserted.text.as_deref(), &*inserted.labels["colour"]), (Some(BODY), "green"));
@@ -72,12 +70,12 @@ fn an_update_and_a_changed_key_keep_the_large_value_of_each_type() {
 #[test]
 fn a_key_of_two_columns_changes_twice() {
     let topic = recorded("stock", 7);
-    let found = first(Way::With, |graph| {
+    let found = first(|graph| {
         let updates = changes::<(String, i64), Document>(graph, &topic).to_table("rows").updates();
         updates.filter(|((_, item), _)| *item > 1)
     });
     let key = (r#"a,"b"=\ {ü}"#.to_owned(), (1_i64 << 53) + 1);
-    assert_eq!(found.unwrap().1, (key, Some(Document { views: 3, body: BODY.into() })));
+    assert_eq!(found.unwrap(), (key, Some(Document { views: 3, body: BODY.into() })));
 }
 
 fn updated(row: Option<Document>) -> Option<String> {
@@ -85,46 +83,46 @@ fn updated(row: Option<Document>) -> Option<String> {
 }
 
 #[test]
-fn a_placeholder_without_a_table_is_a_doubt_only_in_a_field_of_the_row() {
+fn a_placeholder_without_a_table_is_refused_only_in_a_field_of_the_row() {
     #[derive(Clone, Serialize, Deserialize)]
     struct Views {
         views: i32,
     }
     let topic = recorded("documents", 2);
-    let run = |way| first(way, |graph| changes::<i32, Document>(graph, &topic).flat_map(|change| updated(change.row)));
-    assert_eq!(three_ways(Doubt::OMITTED_VALUE, "in", 1, run).0, "__debezium_unavailable_value");
-    let narrow = first(Way::With, |graph| {
-        changes::<i32, Views>(graph, &topic).flat_map(|change| change.row).filter(|row| row.views == 2)
-    });
-    assert_eq!(narrow.unwrap().0, []);
+    let error =
+        first(|graph| changes::<i32, Document>(graph, &topic).flat_map(|change| updated(change.row))).unwrap_err();
+    assert!(error.kind() == ErrorKind::Configuration && error.to_string().contains("column `body`"), "{error}");
+    let narrow =
+        first(|graph| changes::<i32, Views>(graph, &topic).flat_map(|change| change.row).filter(|row| row.views == 2));
+    assert_eq!(narrow.unwrap().views, 2);
 }
 
 #[test]
 fn a_placeholder_is_refused_on_its_way_to_a_table_of_pairs() {
     let topic = recorded("documents", 2);
-    let outcome = first(Way::With, |graph| {
+    let outcome = first(|graph| {
         let pairs = changes::<i32, Document>(graph, &topic).map(|change| (change.key, change.row));
         pairs.to_table("rows").updates().flat_map(|(_, row)| updated(row))
     });
     let error = outcome.unwrap_err().to_string();
-    assert!(error.contains("omitted_value"), "{error}");
+    assert!(error.contains("column `body` has Debezium's placeholder"), "{error}");
 }
 
 #[test]
 fn a_placeholder_is_refused_beside_a_table_and_in_a_function_before_it() {
     let topic = recorded("documents", 2);
-    let beside = first(Way::With, |graph| {
+    let beside = first(|graph| {
         let changes = changes::<i32, Document>(graph, &topic);
         let rows = changes.clone().to_table("rows").updates().map(|(_, row)| row);
         rows.union(changes.map(|change| change.row)).flat_map(updated)
     });
-    let before = first(Way::With, |graph| {
+    let before = first(|graph| {
         let upper = |row: Document| Document { body: row.body.to_uppercase(), ..row };
         let changes = changes::<i32, Document>(graph, &topic)
             .map(move |change| DebeziumChange { row: change.row.map(upper), ..change });
         changes.to_table("rows").updates().flat_map(|(_, row)| updated(row))
     });
     for error in [beside, before].map(|outcome| outcome.unwrap_err().to_string()) {
-        assert!(error.contains("omitted_value"), "{error}");
+        assert!(error.contains("column `body` has Debezium's placeholder"), "{error}");
     }
 }

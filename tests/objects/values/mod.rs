@@ -1,13 +1,10 @@
 //! Parquet, Delta and Iceberg agree with the other connectors about values.
 //!
-//! `table` sends each type through every sink and source. `doubts` has the values that may change on the way, and `schemas` those
+//! `table` sends each type through every sink and source. `forms` has the values that may change on the way, and `schemas` those
 //! that have two forms in a schema.
 
-mod copies;
 mod debezium;
-mod doubts;
-#[path = "../../doubts/harness.rs"]
-mod harness;
+mod forms;
 mod registries;
 mod schemas;
 mod table;
@@ -20,15 +17,13 @@ use millpond::prelude::*;
 use millpond::schemas::{Schema, SchemaFormat, SchemaRegistry};
 use millpond::sink::{EncodedSink, Format};
 use millpond::source::channel;
-use millpond::{ErrorKind, RaisedDoubt, Result, StateBackend};
+use millpond::{ErrorKind, Result, StateBackend};
 use millpond_chaos::broker::{KafkaBroker, unique_name};
 use millpond_chaos::{IcebergCatalog, LIMIT, PostgresServer, RegistryServer, TableReaders, wait_until};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 use tempfile::TempDir;
-
-use harness::Way;
 
 trait Record: Clone + Send + Sync + Serialize + DeserializeOwned + 'static {}
 
@@ -117,11 +112,6 @@ impl Database {
     fn connection(&self) -> String {
         Self::server().connection(&self.0)
     }
-
-    /// Returns the rows of the table `t`.
-    fn rows(&self) -> String {
-        Self::server().query(&self.0, "TABLE t").unwrap().trim_end_matches('\n').replace('\t', "|")
-    }
 }
 
 fn new_row<R>(change: Change<R>) -> Option<R> {
@@ -163,10 +153,10 @@ print(json.dumps(rows.to_pylist(), default=lambda value: list(value) if type(val
     serde_json::from_str(&TableReaders::shared().python(&program).unwrap()).unwrap()
 }
 
-fn start(way: Way, place: &TempDir, pipeline: impl FnOnce(&Graph<'_>)) -> Result<Running> {
+fn start(place: &TempDir, pipeline: impl FnOnce(&Graph<'_>)) -> Result<Running> {
     let builder = StreamingContext::builder(&unique_name("values")).directory(place.path().join("pond"));
     let builder = builder.state_backend(StateBackend::Memory).partitions(1).graceful_stop_timeout(LIMIT);
-    let context = way.apply(builder).log_segment_bytes(1 << 20).batch_interval(milliseconds(20)).open(|graph| {
+    let context = builder.log_segment_bytes(1 << 20).batch_interval(milliseconds(20)).open(|graph| {
         pipeline(graph);
         Ok(())
     });
@@ -174,26 +164,23 @@ fn start(way: Way, place: &TempDir, pipeline: impl FnOnce(&Graph<'_>)) -> Result
 }
 
 /// Writes one batch with a new application, to the sink `out`.
-fn write<T: Record, M: 'static>(way: Way, sink: impl EncodedSink<T, M>, records: &[T]) -> Result<Vec<RaisedDoubt>> {
+fn write<T: Record, M: 'static>(sink: impl EncodedSink<T, M>, records: &[T]) -> Result<()> {
     let (place, (pusher, source), records) = (TempDir::new().unwrap(), channel::<u8>(), records.to_vec());
     let running =
-        start(way, &place, |graph| graph.source("in", source).flat_map(move |_| records.clone()).sink("out", sink))?;
+        start(&place, |graph| graph.source("in", source).flat_map(move |_| records.clone()).sink("out", sink))?;
     pusher.push_blocking(1)?;
-    running.stop_gracefully().map(|()| running.doubts())
+    running.stop_gracefully()
 }
 
 /// Reads the first record of a stream with a new application.
-fn first<T: Record>(
-    way: Way,
-    stream: impl for<'g> FnOnce(&Graph<'g>) -> DStream<'g, T>,
-) -> Result<(Vec<RaisedDoubt>, T)> {
+fn first<T: Record>(stream: impl for<'g> FnOnce(&Graph<'g>) -> DStream<'g, T>) -> Result<T> {
     let (place, (sender, seen)) = (TempDir::new().unwrap(), mpsc::channel());
-    let running = start(way, &place, |graph| {
+    let running = start(&place, |graph| {
         stream(graph)
             .map(move |record| sender.send(record).is_ok())
             .sink("out", FileSink::json(place.path().join("out")));
     })?;
     let look = || Ok(running.await_termination_for(Duration::ZERO).map(|_| seen.try_recv().ok()).transpose());
     let record = wait_until(LIMIT, "a record", look).unwrap()?;
-    running.stop_gracefully().map(|()| (running.doubts(), record))
+    running.stop_gracefully().map(|()| record)
 }

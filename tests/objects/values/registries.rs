@@ -18,14 +18,13 @@ fn a_new_type_of_event_fits_a_struct_but_no_enum_and_no_reader_schema() {
         Shipped { carrier: String },
     }
     let topic = topic();
-    write(Way::With, KafkaSink::to(brokers(), &topic).values(registered(&topic, event("Refunded"))), &[One { v: 5 }])
-        .unwrap();
+    write(KafkaSink::to(brokers(), &topic).values(registered(&topic, event("Refunded"))), &[One { v: 5 }]).unwrap();
     let (source, plain) = (|| KafkaSource::subscribe(brokers(), [&topic]), || registry().decoder::<One<i64>>());
-    assert_eq!(first(Way::With, |graph| graph.source("in", source().with_decoder(plain()))).unwrap().1.v, 5);
+    assert_eq!(first(|graph| graph.source("in", source().with_decoder(plain()))).unwrap().v, 5);
     let (of_enum, of_paid) = (registry().decoder::<Event>(), plain().reader_schema(event("Paid")).unwrap());
     for error in [
-        first(Way::With, |graph| graph.source("in", source().with_decoder(of_enum))).unwrap_err(),
-        first(Way::With, |graph| graph.source("in", source().with_decoder(of_paid))).unwrap_err(),
+        first(|graph| graph.source("in", source().with_decoder(of_enum))).unwrap_err(),
+        first(|graph| graph.source("in", source().with_decoder(of_paid))).unwrap_err(),
     ] {
         assert!(error.to_string().contains("Refunded"), "{error}");
     }
@@ -37,8 +36,7 @@ fn a_sink_drops_the_forwarded_ids_of_what_it_encodes() {
     let mut output =
         KafkaOutput::<i64, One<i64>>::default().header(names[0], "old").header(names[1], "old").header(names[2], "7");
     (output.key, output.value) = (Some(17), Some(One { v: 500 }));
-    write(Way::With, KafkaSink::to(brokers(), &topic).records(Json, registered(&topic, event("Paid"))), &[output])
-        .unwrap();
+    write(KafkaSink::to(brokers(), &topic).records(Json, registered(&topic, event("Paid"))), &[output]).unwrap();
     let written = wait_until(LIMIT, "the record", || Ok(read_committed(brokers(), &topic)?.pop())).unwrap();
     assert_eq!(names.map(|name| written.header(name).is_some()), [false, false, true]);
 }

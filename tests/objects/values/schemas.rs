@@ -7,7 +7,6 @@ use millpond::schemas::Debezium;
 use millpond::sink::Json;
 use millpond_chaos::{Outgoing, Producer};
 
-use super::harness::three_ways;
 use super::*;
 
 fn avro(of: Value) -> Schema {
@@ -21,13 +20,13 @@ fn bytes(schema: &Schema, v: impl Serialize) -> Result<Vec<u8>> {
 
 fn topic_with(schema: Schema, v: Value) -> String {
     let topic = topic();
-    write(Way::With, KafkaSink::to(brokers(), &topic).values(registered(&topic, schema)), &[One { v }]).unwrap();
+    write(KafkaSink::to(brokers(), &topic).values(registered(&topic, schema)), &[One { v }]).unwrap();
     topic
 }
 
-fn read<T: Record>(way: Way, topic: &str) -> Result<(Vec<RaisedDoubt>, T)> {
+fn read<T: Record>(topic: &str) -> Result<T> {
     let source = KafkaSource::subscribe(brokers(), [topic]).with_decoder(registry().decoder::<One<T>>());
-    first(way, |graph| graph.source("in", source)).map(|(raised, one)| (raised, one.v))
+    first(|graph| graph.source("in", source)).map(|one| one.v)
 }
 
 #[test]
@@ -58,9 +57,9 @@ fn the_durations_of_avro_and_protobuf_are_durations_or_their_records() {
         assert_eq!(bytes(&schema, wait).unwrap(), bytes(&schema, &parts).unwrap());
         assert_eq!(bytes(&schema, span).unwrap(), bytes(&schema, &parts).unwrap());
         let topic = topic_with(schema, parts.clone());
-        assert_eq!(read(Way::Without, &topic).unwrap(), (vec![], wait));
-        assert_eq!(read(Way::Without, &topic).unwrap(), (vec![], span));
-        assert_eq!(read(Way::With, &topic).unwrap(), (vec![], parts));
+        assert_eq!(read::<Duration>(&topic).unwrap(), wait);
+        assert_eq!(read::<TimeDelta>(&topic).unwrap(), span);
+        assert_eq!(read::<Value>(&topic).unwrap(), parts);
     }
 }
 
@@ -75,16 +74,16 @@ fn only_protobuf_and_time_delta_take_a_negative_duration() {
     let schema = proto("google.protobuf.Duration v = 1;");
     assert_eq!(bytes(&schema, span).unwrap(), bytes(&schema, &parts).unwrap());
     let topic = topic_with(schema, json!(parts));
-    assert_eq!(read(Way::Without, &topic).unwrap(), (vec![], span));
-    assert_eq!(read(Way::Without, &topic).unwrap(), (vec![], parts));
-    read::<Duration>(Way::Without, &topic).unwrap_err();
+    assert_eq!(read::<TimeDelta>(&topic).unwrap(), span);
+    assert_eq!(read::<Parts>(&topic).unwrap(), parts);
+    read::<Duration>(&topic).unwrap_err();
     bytes(&avro(avro_duration("Span")), span).unwrap_err();
 }
 
 #[test]
 fn a_month_is_no_duration() {
     let topic = topic_with(avro(avro_duration("Span")), json!({"months": 1, "days": 0, "millis": 0}));
-    read::<Duration>(Way::Without, &topic).unwrap_err();
+    read::<Duration>(&topic).unwrap_err();
 }
 
 #[test]
@@ -116,7 +115,7 @@ fn debezium_gives_each_field_the_form_that_it_asks_for() {
     Producer::new(brokers()).unwrap().produce(&topics[0], [Outgoing::value(envelope).key("7")]).unwrap();
     let envelope = record("Envelope", json!({"after": record("Value", of_avro), "op": "string"})).to_string();
     let sink = KafkaSink::to(brokers(), &topics[1]).records(Json, registered(&topics[1], Schema::avro(envelope)));
-    write(Way::With, sink, &[(7, change)]).unwrap();
+    write(sink, &[(7, change)]).unwrap();
 
     let wanted = Call {
         wait: Duration::from_micros(90_000_001),
@@ -130,39 +129,57 @@ fn debezium_gives_each_field_the_form_that_it_asks_for() {
     for topic in topics {
         let source =
             KafkaSource::subscribe(brokers(), [topic]).with_decoder(Debezium::<i32, Call>::with_registry(&registry()));
-        let (raised, change) = first(Way::Without, |graph| graph.source("in", source)).unwrap();
-        assert_eq!((raised, change.key, change.row.as_ref()), (vec![], 7, Some(&wanted)));
+        let change = first(|graph| graph.source("in", source)).unwrap();
+        assert_eq!((change.key, change.row.as_ref()), (7, Some(&wanted)));
     }
 }
 
 #[test]
-fn doubt_rounded_integer_in_a_schema() {
+fn a_float_gets_the_value_that_is_nearest_to_an_integer() {
+    let (large, nearest) = ((1_i64 << 53) + 1, 9_007_199_254_740_992.0);
     for schema in [avro(json!("long")), proto("int64 v = 1;")] {
-        let topic = topic_with(schema, json!((1_i64 << 53) + 1));
-        assert_eq!(
-            three_ways(Doubt::ROUNDED_INTEGER, "in", 1, |way| read::<f64>(way, &topic)).0,
-            9_007_199_254_740_992.0
-        );
+        assert_eq!(read::<f64>(&topic_with(schema, json!(large))).unwrap(), nearest);
+    }
+    for schema in [avro(json!("double")), proto("double v = 1;")] {
+        assert_eq!(bytes(&schema, large).unwrap(), bytes(&schema, nearest).unwrap());
     }
 }
 
 #[test]
-fn doubt_nan_as_null_in_json_schema() {
-    let run = |way| {
-        let (topic, schema) = (topic(), Schema::json(r#"{"$schema": "http://json-schema.org/draft-07/schema#"}"#));
-        let raised =
-            write(way, KafkaSink::to(brokers(), &topic).values(registered(&topic, schema)), &[One { v: f64::NAN }])?;
-        Ok((raised, read::<Value>(way, &topic)?.1))
-    };
-    assert_eq!(three_ways(Doubt::NAN_AS_NULL, "out", 1, run).0, Value::Null);
+fn a_time_gets_the_precision_of_its_field() {
+    let schema = avro(logical("long", "timestamp-millis"));
+    assert_eq!(bytes(&schema, "1970-01-01T00:00:01.002999999Z").unwrap(), bytes(&schema, 1002).unwrap());
 }
 
 #[test]
-fn doubt_wrapped_json() {
-    let plain = json!({"a": [1.5, "x", null, true]});
-    let topic = topic_with(proto("google.protobuf.Struct v = 1;"), plain.clone());
-    // It counts the `Struct`, the `ListValue` and each `Value`.
-    let (wrapped, with_edition) = three_ways(Doubt::WRAPPED_JSON, "in", 7, |way| read::<Value>(way, &topic));
-    assert_eq!(wrapped["fields"]["a"]["list_value"]["values"][0]["number_value"], 1.5);
-    assert_eq!(with_edition, Some(plain));
+fn a_timestamp_of_avro_refuses_a_number_in_another_unit() {
+    let written = |unit, number: i64| bytes(&avro(json!(["null", logical("long", unit)])), number);
+    let (seconds, ms, us) = (1_800_000_000, 1_800_000_000_000, 1_800_000_000_000_000);
+    for (unit, number) in [("timestamp-millis", seconds), ("timestamp-millis", us), ("timestamp-micros", ms)] {
+        let error = written(unit, number).unwrap_err();
+        assert!(error.kind() == ErrorKind::Configuration && format!("{error:#}").contains("field `v`"), "{error:#}");
+    }
+    written("timestamp-millis", ms).unwrap();
+}
+
+#[test]
+fn a_duration_takes_the_unit_of_a_type_of_debezium() {
+    for (name, count) in [("MicroDuration", 9_000_000_i64), ("NanoDuration", 9_000_000_000)] {
+        let schema = avro(json!({"type": "long", "connect.name": format!("io.debezium.time.{name}")}));
+        assert_eq!(bytes(&schema, Duration::from_secs(9)).unwrap(), bytes(&schema, count).unwrap());
+    }
+}
+
+#[test]
+fn a_json_schema_gets_null_for_nan_and_its_error_quotes_no_value() {
+    assert_eq!(bytes(&Schema::json("{}"), f64::NAN).unwrap(), br#"{"v":null}"#);
+    let schema = Schema::json(r#"{"properties": {"v": {"pattern": "^x"}}}"#);
+    let error = format!("{:#}", bytes(&schema, "4111").unwrap_err());
+    assert!(error.contains("/properties/v") && error.contains("`pattern`") && !error.contains("4111"), "{error}");
+}
+
+#[test]
+fn a_struct_of_protobuf_is_read_as_its_plain_value() {
+    let plain = json!({"a": [1.5, "x", null, true], "fields": {}});
+    assert_eq!(read::<Value>(&topic_with(proto("google.protobuf.Struct v = 1;"), plain.clone())).unwrap(), plain);
 }

@@ -142,10 +142,8 @@ struct Settings {
 
 /// Only a graceful stop makes a checkpoint, so a start after a kill replays every batch.
 fn start(Settings { place, brokers, topics, registry, postgres, catalog }: &Settings) -> Result<Running> {
-    let builder = StreamingContext::builder(&topics[0]).directory(place.join("pond")).edition(2).partitions(1);
+    let builder = StreamingContext::builder(&topics[0]).directory(place.join("pond")).partitions(1);
     let builder = builder.batch_interval(milliseconds(200)).checkpoint_interval(minutes(60));
-    let lakes = LAKES.iter().flat_map(|lake| [format!("{lake}:debt"), format!("{lake}-declared:debt")]);
-    let builder = lakes.fold(builder, |builder, place| builder.allow(Doubt::GUESSED_FIELD, &place));
     let context = builder.graceful_stop_timeout(LIMIT).open(|graph| {
         let rows = graph.source("in", FileSource::directory(place.join("in")).json::<u32>()).map(row);
         let files = |name: &str| FileSource::glob(format!("{}/{name}/batch-*/*", place.display()));
@@ -256,9 +254,9 @@ fn a_table_of_types_passes_every_sink_and_every_source_with_a_kill() {
 #[test]
 fn the_csv_source_refuses_the_empty_cell_of_a_skipped_number() {
     let place = TempDir::new().unwrap();
-    write(Way::With, FileSink::csv(place.path()), &[row(1)]).unwrap();
+    write(FileSink::csv(place.path()), &[row(1)]).unwrap();
     let files = FileSource::glob(format!("{}/batch-*/*", place.path().display()));
-    let error = first(Way::With, |graph| graph.source("in", files.csv::<Row>())).unwrap_err();
+    let error = first(|graph| graph.source("in", files.csv::<Row>())).unwrap_err();
     assert!(format!("{error:#}").contains("column `debt` is empty"), "{error:#}");
 }
 
@@ -274,11 +272,9 @@ fn a_declared_column_keeps_the_variant_of_an_enum() {
     let entries =
         [Entry::Closed, Entry::Deposit(5), Entry::Moved(1, 2), Entry::Withdrawal { sum: 5 }].map(|v| One { v });
     let wanted = [r#""Closed""#, r#"{"Deposit":5}"#, r#"{"Moved":[1,2]}"#, r#"{"Withdrawal":{"sum":5}}"#];
-    for way in [Way::Without, Way::With] {
-        let place = TempDir::new().unwrap();
-        assert_eq!(write(way, DeltaSink::to(place.path()).schema([("v", FieldType::Json)]), &entries).unwrap(), []);
-        assert_eq!(rows_in("delta", place.path()), wanted.map(|text| json!({"v": text})));
-    }
+    let place = TempDir::new().unwrap();
+    write(DeltaSink::to(place.path()).schema([("v", FieldType::Json)]), &entries).unwrap();
+    assert_eq!(rows_in("delta", place.path()), wanted.map(|text| json!({"v": text})));
 }
 
 #[test]
@@ -286,11 +282,11 @@ fn a_signed_column_refuses_the_largest_unsigned_integer() {
     let (places, large) = ([(); 2].map(|()| TempDir::new().unwrap()), &[One { v: u64::MAX }]);
     let kafka = |schema| KafkaSink::to(brokers(), topic()).values(registry().format(schema).unwrap());
     let outcomes = [
-        write(Way::Without, DeltaSink::to(places[0].path()), large),
-        write(Way::Without, DeltaSink::to(places[1].path()).schema([("v", I64)]), large),
-        write(Way::Without, PostgresSink::to(Database::with("CREATE TABLE t (v bigint)").connection(), "t"), large),
-        write(Way::Without, kafka(Schema::avro(record("Row", json!({"v": "long"})).to_string())), large),
-        write(Way::Without, kafka(proto("int64 v = 1;")), large),
+        write(DeltaSink::to(places[0].path()), large),
+        write(DeltaSink::to(places[1].path()).schema([("v", I64)]), large),
+        write(PostgresSink::to(Database::with("CREATE TABLE t (v bigint)").connection(), "t"), large),
+        write(kafka(Schema::avro(record("Row", json!({"v": "long"})).to_string())), large),
+        write(kafka(proto("int64 v = 1;")), large),
     ];
     for error in outcomes.map(|outcome| format!("{:#}", outcome.unwrap_err())) {
         assert!(error.contains("does not fit") || error.contains("out of range"), "{error}");

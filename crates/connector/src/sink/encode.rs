@@ -8,7 +8,6 @@ use super::format::is_none;
 use super::{AtLeastOnce, IntoSink, Records, Sink};
 use crate::error::Result;
 use crate::json::Written;
-use crate::rules::Rules;
 
 /// Encodes records of type `T` as keys and values. The compiler infers `M`, which distinguishes pairs from other
 /// records.
@@ -76,15 +75,15 @@ impl<K: Display, V: Display> Encode<(K, V), KeyValue> for Text {
 
 impl<T: Serialize> Encode<T, ValueOnly> for Json {
     fn encode(&self, record: &T, out: &mut Records) -> Result<()> {
-        out.push_json(None, &Written::for_sink(record)?);
+        out.push_json(None, &Written::of(record)?);
         Ok(())
     }
 }
 
 impl<K: Display, V: Serialize> Encode<(K, V), KeyValue> for KeyedJson {
     fn encode(&self, (key, value): &(K, V), out: &mut Records) -> Result<()> {
-        let (key, json) = (key.to_string(), Written::for_sink(value)?);
-        if out.has_tombstones && is_none::<V>(&json.text) && Rules::of_batch() > Rules::First {
+        let (key, json) = (key.to_string(), Written::of(value)?);
+        if out.has_tombstones && is_none::<V>(&json.text) {
             out.push(Some(key.as_bytes()), None);
         } else {
             out.push_json(Some(key.as_bytes()), &json);

@@ -64,7 +64,7 @@ impl<T: Serialize> Format<T> for Json {
     }
 
     fn write(&self, value: &T) -> Result<Option<Vec<u8>>> {
-        Ok(Some(crate::json::Written::for_sink(value)?.into_sorted()).filter(|json| !is_none::<T>(json)))
+        Ok(Some(crate::json::Written::of(value)?.into_sorted()).filter(|json| !is_none::<T>(json)))
     }
 }
 

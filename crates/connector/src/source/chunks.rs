@@ -4,13 +4,13 @@ use std::sync::Arc;
 
 use std::fmt;
 
+use millpond_values::reasons::without_values;
+
 use super::{Decode, MalformedRecord, RecordRef, SourceOutput, parsed_later};
 use crate::Legacy;
 use crate::chunk::{chunk, chunk_len};
-use crate::doubt::Doubt;
 use crate::error::{BoxError, Error, ErrorKind, Result};
 use crate::remedy::Term;
-use crate::rules::Rules;
 
 /// Stands before the reason why a record is malformed, which may quote the record.
 const MALFORMED: &str = "the record is malformed: ";
@@ -59,13 +59,12 @@ pub struct Chunks<'a, T> {
     chunk: Vec<T>,
     on_malformed: OnMalformed,
     wants_malformed: bool,
-    doubt: Option<Doubt>,
     skipped: u64,
     /// Where the first skipped record was read.
     first_skipped: String,
     total: u64,
-    rules: Rules,
     legacy: Arc<Legacy>,
+    refuses_placeholders: bool,
     is_screened: bool,
     /// The output has been asked about the record that comes next.
     is_admitted: bool,
@@ -79,15 +78,14 @@ impl<'a, T> Chunks<'a, T> {
             is_screened: out.screens(),
             is_admitted: false,
             legacy: out.legacy(),
+            refuses_placeholders: out.refuses_placeholders(),
             out,
             chunk: Vec::new(),
             on_malformed,
             wants_malformed,
-            doubt: None,
             skipped: 0,
             first_skipped: String::new(),
             total: 0,
-            rules: Rules::of_batch(),
         }
     }
 
@@ -95,12 +93,6 @@ impl<'a, T> Chunks<'a, T> {
     #[doc(hidden)]
     pub fn legacy(&self) -> &Arc<Legacy> {
         &self.legacy
-    }
-
-    /// Raises a doubt for each skipped record, if the program has not chosen to skip them.
-    #[doc(hidden)]
-    pub fn with_doubt(self, doubt: Option<Doubt>) -> Self {
-        Chunks { doubt, ..self }
     }
 
     /// Decodes a record and adds its item. `origin` says where the record was read, for example `topic orders,
@@ -130,16 +122,18 @@ impl<'a, T> Chunks<'a, T> {
         record: &RecordRef<'_>,
         origin: impl FnOnce() -> String,
     ) -> Result<()> {
-        if self.rules < Rules::Second {
-            report_doubles(record);
-        }
         if self.is_screened {
             return self.decode_screened(decoder, record, origin());
         }
-        match decoder.decode(&record.with_legacy(&self.legacy)) {
+        match decoder.decode(&self.in_batch(record)) {
             Ok(item) => self.push(item),
             Err(reason) => self.failed(reason, |reason| record.malformed(origin(), record.explain(reason))),
         }
+    }
+
+    #[inline]
+    fn in_batch<'r>(&'r self, record: &RecordRef<'r>) -> RecordRef<'r> {
+        record.with_legacy(&self.legacy).refusing_placeholders(self.refuses_placeholders)
     }
 
     #[cold]
@@ -153,7 +147,7 @@ impl<'a, T> Chunks<'a, T> {
             let raw = record.malformed(origin.clone(), String::new());
             MalformedRecord { value: decoder.readable(record).or(raw.value), ..raw }
         };
-        match self.admits(describe).then(|| decoder.decode(&record.with_legacy(&self.legacy))) {
+        match self.admits(describe).then(|| decoder.decode(&self.in_batch(record))) {
             None => Ok(()),
             Some(Ok(item)) => self.push(item),
             Some(Err(reason)) => self.failed(reason, |reason| record.malformed(origin, record.explain(reason))),
@@ -241,8 +235,6 @@ impl<'a, T> Chunks<'a, T> {
         }
         let MalformedRecord { origin, reason, .. } = record();
         if self.on_malformed == OnMalformed::Skip {
-            self.doubt
-                .map_or(Ok(()), |doubt| doubt.raise("a line is too long or cannot be decoded, and is skipped"))?;
             parsed_later::note_skipped(&origin, &reason, 1);
             if self.skipped == 0 {
                 self.first_skipped = origin;
@@ -251,7 +243,7 @@ impl<'a, T> Chunks<'a, T> {
             return Ok(());
         }
         parsed_later::note_malformed(&origin, 1);
-        Err(Error::new(ErrorKind::Program, format!("{origin}: {MALFORMED}{reason}{WAY_OUT}")))
+        Err(Error::new(ErrorKind::Program, format!("{origin}: {MALFORMED}{}{WAY_OUT}", without_values(&reason))))
     }
 
     /// Passes on the last chunk. Returns the number of records, including malformed ones.
@@ -287,12 +279,6 @@ impl<'a, T> Chunks<'a, T> {
 
 fn has_to_wait(record: MalformedRecord, reason: BoxError) -> Error {
     Error::of_function(format!("{}: the decoder has to wait", record.origin), reason)
-}
-
-#[cold]
-fn report_doubles(record: &RecordRef<'_>) {
-    let headers = record.headers().map(|(_, value)| value);
-    headers.chain([record.key(), record.value()]).flatten().for_each(crate::json::report_doubles);
 }
 
 impl<T> fmt::Debug for Chunks<'_, T> {

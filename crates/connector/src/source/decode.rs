@@ -3,12 +3,12 @@
 use std::fmt;
 use std::marker::PhantomData;
 
+use millpond_values::legacy::json_with_doubles;
 use serde::de::DeserializeOwned;
 
 use super::lookup::Lookups;
 use super::{OwnedRecord, RecordRef};
 use crate::error::BoxError;
-use crate::rules::Rules;
 use crate::sink::is_option;
 
 /// Decodes a record into an item.
@@ -109,8 +109,10 @@ impl<T: DeserializeOwned + Send + 'static> Decode for Json<T> {
     type Item = T;
 
     fn decode(&self, record: &RecordRef<'_>) -> Result<T, BoxError> {
-        let tombstone = || (is_option::<T>() && Rules::of_batch() > Rules::First).then_some(&b"null"[..]);
-        crate::json::from_slice(record.value().or_else(tombstone).ok_or("it has no value")?)
+        let legacy = &record.legacy().records;
+        let tombstone = || (is_option::<T>() && !legacy.tombstone_is_malformed).then_some(&b"null"[..]);
+        let json = record.value().or_else(tombstone).ok_or("it has no value")?;
+        if legacy.json_has_doubles { json_with_doubles(json) } else { crate::json::from_slice(json) }
     }
 }
 

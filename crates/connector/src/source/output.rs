@@ -32,6 +32,12 @@ pub trait SourceOutput<T> {
         Legacy::none().clone()
     }
 
+    /// Returns whether a function or a sink would see Debezium's placeholders, because no table replaces them first.
+    #[doc(hidden)]
+    fn refuses_placeholders(&self) -> bool {
+        false
+    }
+
     /// Whether [`admits`](Self::admits) should be asked about each record, and records should come one at a time.
     #[doc(hidden)]
     fn screens(&self) -> bool {

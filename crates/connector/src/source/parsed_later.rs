@@ -3,6 +3,8 @@
 
 use std::cell::RefCell;
 
+use millpond_values::reasons::without_values;
+
 /// Maximum number of files or partitions that are reported one by one.
 const LISTED: usize = 20;
 
@@ -43,7 +45,10 @@ pub fn note_skipped(origin: &str, reason: &str, count: u64) {
         let is_full = skipped.len() == LISTED;
         match skipped.iter_mut().rfind(|known| is_full || place(&known.origin) == place(origin)) {
             Some(known) => known.count += count,
-            None => skipped.push(Skipped { count, origin: origin.to_owned(), reason: format!("{reason:.500}") }),
+            None => {
+                let reason = format!("{:.500}", without_values(reason));
+                skipped.push(Skipped { count, origin: origin.to_owned(), reason });
+            }
         }
     });
 }

@@ -7,13 +7,13 @@ use serde::{Deserialize, Serialize};
 use super::lookup::{Answer, Answered};
 use super::{FedRecord, MalformedRecord};
 use crate::Legacy;
-use crate::doubt::Doubt;
 use crate::error::BoxError;
-use crate::rules::Rules;
 
 /// The topic of the records of a test.
 const FED: &str = "fed by the test";
-const REGISTRY_HINT: &str = ". It begins with zero bytes, like the id of a schema: read it with a SchemaRegistry";
+const TOMBSTONE_HINT: &str = ". It is a tombstone, which needs an optional type, or records() on the source";
+const REGISTRY_HINT: &str =
+    ". It begins with zero bytes, like the id of a schema: read it with a SchemaRegistry, or as bytes";
 
 /// A received record, borrowed from the source's buffer. Nothing is copied unless a decoder asks for it.
 ///
@@ -38,6 +38,7 @@ pub struct RecordRef<'a> {
     /// Sorted.
     answers: &'a [Answered],
     is_key: bool,
+    refuses_placeholders: bool,
     legacy: Option<&'a Legacy>,
 }
 
@@ -80,7 +81,18 @@ impl<'a> RecordRef<'a> {
     /// # Ok::<_, millpond_connector::BoxError>(())
     /// ```
     pub fn new(topic: &'a str, partition: i32, offset: i64, value: Option<&'a [u8]>) -> Self {
-        RecordRef { topic, partition, offset, key: None, value, more: &(), answers: &[], is_key: false, legacy: None }
+        RecordRef {
+            topic,
+            partition,
+            offset,
+            key: None,
+            value,
+            more: &(),
+            answers: &[],
+            is_key: false,
+            refuses_placeholders: false,
+            legacy: None,
+        }
     }
 
     /// Returns the record with this key.
@@ -117,6 +129,16 @@ impl<'a> RecordRef<'a> {
     #[doc(hidden)]
     pub fn with_legacy(self, legacy: &'a Legacy) -> Self {
         RecordRef { legacy: Some(legacy), ..self }
+    }
+
+    pub(super) fn refusing_placeholders(self, refuses_placeholders: bool) -> Self {
+        RecordRef { refuses_placeholders, ..self }
+    }
+
+    /// See [`SourceOutput::refuses_placeholders`](super::SourceOutput::refuses_placeholders).
+    #[doc(hidden)]
+    pub fn refuses_placeholders(&self) -> bool {
+        self.refuses_placeholders && !self.legacy().is_committed
     }
 
     /// Returns how the batch of the record differs from those of this release.
@@ -163,14 +185,8 @@ impl<'a> RecordRef<'a> {
     #[doc(hidden)]
     pub fn explain(&self, reason: impl std::fmt::Display) -> String {
         let reason = reason.to_string();
-        match self.key.filter(|_| self.value.is_none() && reason.ends_with("has no value")).map(String::from_utf8_lossy)
-        {
-            Some(key) if Rules::of_batch() > Rules::First => format!(
-                "{reason}. It is a tombstone of the key `{:.100}`, which needs an optional type, or records() on the source",
-                key.escape_debug().to_string()
-            ),
-            _ => reason + self.hint(),
-        }
+        let is_tombstone = self.key.is_some() && self.value.is_none() && reason.ends_with("has no value");
+        reason + if is_tombstone { TOMBSTONE_HINT } else { self.hint() }
     }
 
     /// Returns the key of a co-partitioned topic.
@@ -182,7 +198,7 @@ impl<'a> RecordRef<'a> {
 
     fn hint(&self) -> &'static str {
         let has_id = matches!(self.value, Some([0, 0, _, _, _, _, ..])) && self.timestamp_ms().is_some();
-        if has_id && self.answers.is_empty() && Rules::of_batch() > Rules::First { REGISTRY_HINT } else { "" }
+        if has_id && self.answers.is_empty() { REGISTRY_HINT } else { "" }
     }
 
     /// Returns a record that a test feeds to a source.
@@ -223,19 +239,16 @@ impl<'a> RecordRef<'a> {
     /// Returns the value as text.
     ///
     /// # Errors
-    /// If the record has no value, or the value is not valid UTF-8.
+    /// If the record has no value, if the value is not valid UTF-8, or if it begins with the id of a schema.
     pub fn text(&self) -> Result<&'a str, BoxError> {
         let text = self.utf8()?;
-        if text.starts_with('\0') && !self.hint().is_empty() {
-            Doubt::SCHEMA_ID_AS_TEXT.raise(format_args!(
-                "a record of {} is read as text. It begins with zero bytes, like the id of a schema",
-                self.topic
-            ))?;
+        if text.starts_with('\0') && !self.hint().is_empty() && !self.legacy().is_committed {
+            return Err("it is no text".into());
         }
         Ok(text)
     }
 
-    /// Like [`text`](Self::text), without a doubt, for a record that is known to be malformed.
+    /// Like [`text`](Self::text), but takes the id of a schema too, for a record that is known to be malformed.
     #[doc(hidden)]
     #[inline]
     pub fn utf8(&self) -> Result<&'a str, BoxError> {
@@ -325,6 +338,19 @@ mod tests {
         fn header(&self, index: usize) -> Option<(&str, Option<&[u8]>)> {
             [("a", Some(&b"1"[..])), ("a", None)].get(index).copied()
         }
+    }
+
+    #[test]
+    fn a_record_that_begins_with_the_id_of_a_schema_is_no_text() {
+        let record = RecordRef::new("t", 0, 0, Some(b"\0\0\0\0\x07tea")).with_details(&Two);
+        assert!(record.explain(record.text().unwrap_err()).contains("SchemaRegistry"));
+        assert!(record.with_legacy(&Legacy { is_committed: true, ..Legacy::default() }).text().is_ok());
+    }
+
+    #[test]
+    fn the_advice_for_a_tombstone_does_not_quote_its_key() {
+        let reason = RecordRef::new("t", 0, 0, None).with_key(Some(b"4111")).explain("it has no value");
+        assert!(reason.contains("tombstone") && !reason.contains("4111"), "{reason}");
     }
 
     #[test]

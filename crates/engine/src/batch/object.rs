@@ -32,7 +32,10 @@ impl BatchContext {
     ) -> Result<Rdd<'static, T>> {
         let directory = directory.as_ref();
         let rdd = read_saved(directory, |label, partitions| {
-            Rdd::new(self.env.clone(), SourceRdd { label, partitions, refused: None, screen: None })
+            Rdd::new(
+                self.env.clone(),
+                SourceRdd { label, partitions, refused: None, screen: None, refuses_placeholders: false },
+            )
         })?;
         self.note(format!("data set {}", directory.display()), || {
             let mut parts: Vec<_> = std::fs::read_dir(directory)

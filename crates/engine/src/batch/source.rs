@@ -25,6 +25,9 @@ impl BatchContext {
     pub fn source<S: BatchSource>(&self, source: S) -> Result<Rdd<'static, S::Item>> {
         let BatchInput { name, content, partitions } = source.open()?;
         self.note(format!("data set {name}"), || content.get())?;
-        Ok(Rdd::new(self.env.clone(), SourceRdd { label: name.into(), partitions, refused: None, screen: None }))
+        Ok(Rdd::new(
+            self.env.clone(),
+            SourceRdd { label: name.into(), partitions, refused: None, screen: None, refuses_placeholders: false },
+        ))
     }
 }

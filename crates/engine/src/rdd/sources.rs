@@ -16,6 +16,8 @@ pub(crate) struct SourceRdd<T> {
     /// Receives the malformed records, if the program reads them.
     pub(crate) refused: Option<Arc<Refused>>,
     pub(crate) screen: Option<Screen>,
+    /// See [`SourceOutput::refuses_placeholders`].
+    pub(crate) refuses_placeholders: bool,
 }
 
 /// The malformed records of a batch, by source partition.
@@ -38,6 +40,7 @@ struct Output<'a, 'b, 'p, T> {
     /// Screened records come one by one, and are collected here.
     chunk: Vec<T>,
     pass: &'a mut Pass<'p>,
+    refuses_placeholders: bool,
 }
 
 /// The part of reading a partition that does not depend on the type of its records.
@@ -66,6 +69,10 @@ impl<T> SourceOutput<T> for Output<'_, '_, '_, T> {
 
     fn legacy(&self) -> std::sync::Arc<millpond_connector::Legacy> {
         self.pass.task.legacy.clone()
+    }
+
+    fn refuses_placeholders(&self) -> bool {
+        self.refuses_placeholders
     }
 
     fn screens(&self) -> bool {
@@ -100,7 +107,7 @@ impl<T: Send + 'static> Compute<T> for SourceRdd<T> {
 
     fn compute(&self, partition: usize, task: &Task, out: &mut Out<'_, T>) -> Result<()> {
         read_partition(&self.label, self.refused.as_deref(), self.screen.as_ref(), partition, task, &mut |pass| {
-            let mut output = Output { out, chunk: Vec::new(), pass };
+            let mut output = Output { out, chunk: Vec::new(), pass, refuses_placeholders: self.refuses_placeholders };
             task.watch().server_waits.count(|| self.partitions[partition].compute(&mut output))?;
             if output.chunk.is_empty() { Ok(()) } else { (output.out)(output.chunk) }
         })

@@ -5,6 +5,7 @@ use std::collections::HashMap;
 use std::fmt;
 use std::marker::PhantomData;
 use std::rc::Rc;
+use std::sync::atomic::AtomicBool;
 use std::sync::{Arc, OnceLock, PoisonError};
 use std::time::Duration;
 
@@ -54,6 +55,8 @@ struct Described {
     memos: Cell<usize>,
     /// For each source: the memo of its malformed records, if the program reads them.
     refused: RefCell<Vec<Arc<OnceLock<usize>>>>,
+    /// For each source, whether only a table reads it, which replaces Debezium's placeholders.
+    has_table: RefCell<Vec<Arc<AtomicBool>>>,
     replace: Replace,
     /// The batch interval, which is the default slide of a stream.
     interval_ms: u64,
@@ -90,6 +93,7 @@ impl Graph<'_> {
             errors: RefCell::default(),
             memos: Cell::new(0),
             refused: RefCell::default(),
+            has_table: RefCell::default(),
             replace,
             interval_ms: interval.as_millis() as u64,
             slides: RefCell::default(),
@@ -296,7 +300,13 @@ impl Graph<'_> {
         parts.sources.push(source);
         let refused = Arc::new(OnceLock::new());
         self.described.refused.borrow_mut().push(refused.clone());
+        self.described.has_table.borrow_mut().push(Arc::default());
         (parts.sources.len() - 1, refused)
+    }
+
+    /// Returns the flag that a table sets if it is the only reader of a source.
+    pub(super) fn has_table(&self, source: usize) -> Arc<AtomicBool> {
+        self.described.has_table.borrow()[source].clone()
     }
 
     /// Returns the memo for the malformed records of a source; `None` if they are already split off.

@@ -116,7 +116,13 @@ impl Repeated {
         let mut repeated = vec![Vec::new(); partitions.len()];
         let ids = Rdd::new(
             run.env.clone(),
-            SourceRdd { label: self.source.clone(), partitions, refused: None, screen: None },
+            SourceRdd {
+                label: self.source.clone(),
+                partitions,
+                refused: None,
+                screen: None,
+                refuses_placeholders: false,
+            },
         );
         let arrivals: Arrivals = run.once(self.arrivals_memo, || ids.collect().map(Arc::new))?;
         if arrivals.is_empty() {

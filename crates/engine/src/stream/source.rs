@@ -1,6 +1,7 @@
 //! Type-erased sources, as the engine drives them, and the streams they produce.
 
 use std::any::Any;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, OnceLock};
 use std::task::Waker;
 use std::time::Duration;
@@ -278,6 +279,7 @@ struct SourceNode {
     repeated: Option<Arc<Repeated>>,
     /// The memo of its malformed records, if the program reads them.
     refused: Arc<OnceLock<usize>>,
+    has_table: Arc<AtomicBool>,
     outside: Arc<Outside>,
     can_skip: bool,
 }
@@ -292,7 +294,12 @@ impl SourceNode {
         };
         let partitions = if let Some(ids) = &self.repeated { ids.remove(run, input)? } else { input.to_vec() };
         let (refused, screen) = self.refused_and_screen(run)?;
-        Ok(Rdd::new(run.env.clone(), SourceRdd { label: self.label.clone(), partitions, refused, screen }).cast())
+        let refuses_placeholders = !self.has_table.load(Ordering::Relaxed);
+        Ok(Rdd::new(
+            run.env.clone(),
+            SourceRdd { label: self.label.clone(), partitions, refused, screen, refuses_placeholders },
+        )
+        .cast())
     }
 
     fn refused_and_screen(&self, run: &BatchRun) -> Result<(Option<Arc<Refused>>, Option<Screen>)> {
@@ -357,7 +364,15 @@ impl<'g> Graph<'g> {
         let repeated = source.deduplicates_for().map(|retention| Arc::new(Repeated::new(self, &name, retention, ids)));
         self.with_parts(|parts| parts.ids.extend(repeated.clone().map(|ids| (name.clone(), ids))));
         let (number, refused) = self.add_source(Box::new(Guarded::new(name.clone(), source)));
-        let node = SourceNode { label: name.clone(), number, repeated, refused, outside: self.outside(), can_skip };
+        let node = SourceNode {
+            label: name.clone(),
+            number,
+            repeated,
+            refused,
+            has_table: self.has_table(number),
+            outside: self.outside(),
+            can_skip,
+        };
         let mut stream = DStream::new(self.clone(), name.clone(), Upstream::source(name), move |run| rdd(&node, run));
         if can_skip {
             stream.obey_orders();

@@ -18,7 +18,6 @@ mod upkeep;
 
 use std::time::Duration;
 
-use millpond_connector::doubt::Doubts;
 use millpond_connector::sink::{EncodedSink, ValueOnly};
 use millpond_connector::{Error, ErrorKind, Result};
 use serde::Serialize;
@@ -89,14 +88,7 @@ impl<T: Serialize + DeserializeOwned + 'static> EncodedSink<T, ValueOnly> for Ta
         let name = format!("Delta table {}", millpond_connector::files::FileStore::root(&files).display());
         let open = move |shape: &Shape| -> Result<Box<dyn Log>> {
             let (snapshot, definition) = (Snapshot::new(files.separate(), !shape.key.is_empty()), definition.clone());
-            Ok(Box::new(DeltaLog {
-                snapshot,
-                definition,
-                compaction_files,
-                commit_interval,
-                upkeep: None,
-                doubts: Doubts::here(),
-            }))
+            Ok(Box::new(DeltaLog { snapshot, definition, compaction_files, commit_interval, upkeep: None }))
         };
         self.build(name, Box::new(open))
     }
@@ -108,7 +100,6 @@ struct DeltaLog {
     compaction_files: usize,
     commit_interval: Duration,
     upkeep: Option<Upkeep>,
-    doubts: Doubts,
 }
 
 impl DeltaLog {
@@ -116,7 +107,7 @@ impl DeltaLog {
         plan::plan(self.snapshot.version.map(|_| &self.snapshot.state), &self.definition, shape)
     }
 
-    /// Doubts the columns that the table has lost. It keeps no earlier schemas, so each column is noted as a transaction. Returns
+    /// Fails if the table has lost a column. It keeps no earlier schemas, so each column is noted as a transaction. Returns
     /// the notes that are missing.
     fn check_columns(&self, commit: &Commit<'_>) -> Result<Vec<(String, u64)>> {
         let (mut columns, state) = (plan::columns(commit.shape)?, &self.snapshot.state);
@@ -128,7 +119,7 @@ impl DeltaLog {
             let present = schema::names(&protocol::check(&state.protocol, &state.metadata)?, &|_| true, "");
             columns.retain(|column| !present.contains(column));
         }
-        commit.doubt_dropped(&columns, &self.doubts).map(|()| notes)
+        commit.check_dropped(&columns).map(|()| notes)
     }
 }
 

@@ -3,9 +3,8 @@
 use std::collections::BTreeSet;
 use std::path::Path;
 
-use millpond_connector::doubt::Doubts;
+use millpond_connector::Result;
 use millpond_connector::files::FileStore;
-use millpond_connector::{Doubt, Result};
 use serde_json::Value;
 
 use super::avro::Record;
@@ -22,7 +21,7 @@ const LIMIT: usize = 20;
 /// Returns the oldest snapshots that have expired, each with its child.
 ///
 /// With a tag, a branch or a rollback, other snapshots than the child may share its files. Such a table is left to other programs.
-pub(super) fn expired<'m>(metadata: &'m Metadata, now_ms: i64, doubts: &Doubts) -> Vec<[&'m Value; 2]> {
+pub(super) fn expired(metadata: &Metadata, now_ms: i64) -> Vec<[&Value; 2]> {
     let table = &metadata.0;
     let setting = |name: &str| {
         table["refs"]["main"][name].as_u64().or_else(|| metadata.number(&format!("history.expire.{name}")))
@@ -41,10 +40,6 @@ pub(super) fn expired<'m>(metadata: &'m Metadata, now_ms: i64, doubts: &Doubts) 
         pair[1]["timestamp-ms"].as_i64().is_some_and(|ms| ms.saturating_add_unsigned(age_ms.unwrap_or(AGE_MS)) < now_ms)
     };
     let expired = all.windows(2).take(LIMIT.min(all.len().saturating_sub(kept as usize))).take_while(is_old);
-    if age_ms.is_none() && !doubts.prevents(Doubt::ENDLESS_SNAPSHOTS) {
-        doubts.note(Doubt::ENDLESS_SNAPSHOTS, expired.take(1).count() as u64, "the table keeps all its snapshots");
-        return Vec::new();
-    }
     expired.map(|pair| [pair[0], pair[1]]).collect()
 }
 

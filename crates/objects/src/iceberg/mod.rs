@@ -18,7 +18,6 @@ mod metadata;
 use std::path::Path;
 use std::path::PathBuf;
 
-use millpond_connector::doubt::Doubts;
 use millpond_connector::files::FileStore;
 use millpond_connector::sink::{EncodedSink, ValueOnly};
 use millpond_connector::{Error, ErrorKind, Result};
@@ -111,7 +110,6 @@ struct IcebergLog {
     definition: Definition,
     metadata: Metadata,
     files: ObjectFiles,
-    doubts: Doubts,
 }
 
 /// Creates the table if it is missing, because only the catalog knows its location.
@@ -123,7 +121,7 @@ fn open(settings: &Iceberg, definition: &Definition, shape: &Shape) -> Result<Bo
     };
     let files = ObjectFiles::at(metadata::url_of(metadata.location()));
     let files = settings.storage.iter().fold(files, |files, (key, value)| files.setting(key, value));
-    Ok(Box::new(IcebergLog { catalog, definition: definition.clone(), metadata, files, doubts: Doubts::here() }))
+    Ok(Box::new(IcebergLog { catalog, definition: definition.clone(), metadata, files }))
 }
 
 impl Log for IcebergLog {
@@ -161,7 +159,7 @@ impl Log for IcebergLog {
 
     fn commit(&mut self, commit: &Commit<'_>) -> Result<bool> {
         let (table, plan) = (&self.metadata.0, self.metadata.plan(&self.definition, commit.shape)?);
-        commit.doubt_dropped(&self.metadata.added_again(&plan, !commit.is_fence()), &self.doubts)?;
+        commit.check_dropped(&self.metadata.added_again(&plan, !commit.is_fence()))?;
         let (snapshot, written) =
             NewSnapshot::write(&self.files, &self.metadata, &plan, commit.files, commit.replaced)?;
         let requirements = json!([
@@ -185,7 +183,7 @@ impl Log for IcebergLog {
         let marks = Value::from_iter(commit.marks.named(commit.writer).map(|(key, value)| (key, value.to_string())));
         updates.push(json!({"action": "add-snapshot", "snapshot": snapshot}));
         updates.extend([branch, json!({"action": "set-properties", "updates": marks})]);
-        let expired = expiry::expired(&self.metadata, now_ms(), &self.doubts);
+        let expired = expiry::expired(&self.metadata, now_ms());
         if !expired.is_empty() {
             let ids = Value::from_iter(expired.iter().map(|[snapshot, _]| snapshot["snapshot-id"].clone()));
             updates.push(json!({"action": "remove-snapshots", "snapshot-ids": ids}));

@@ -10,14 +10,14 @@ use arrow_array::{
 };
 use arrow_schema::{DataType, Field, FieldRef};
 use chrono::{DateTime, NaiveDateTime, NaiveTime, Utc};
-use millpond_connector::doubt::Doubts;
-use millpond_connector::remedy::LOCAL_TIMESTAMP;
-use millpond_connector::texts::{LIKE_SECONDS, has_short_year, is_finer};
-use millpond_connector::{Doubt, Error, ErrorKind, Result};
+use millpond_columns::{Time, TimeKind};
+use millpond_connector::remedy::{COLUMN_TYPE, LOCAL_TIMESTAMP};
+use millpond_connector::texts::has_short_year;
+use millpond_connector::{Error, ErrorKind, Result};
 use uuid::Uuid;
 
 use super::decimal::decimal;
-use super::{UUID, failed};
+use super::{Chosen, UUID, failed};
 
 /// The times that have a date, which a partition needs.
 const DATES_MS: std::ops::RangeInclusive<i64> =
@@ -28,7 +28,7 @@ pub(super) fn collected(own: &FieldRef, to: &FieldRef) -> FieldRef {
     let data = match (own.data_type(), to.data_type()) {
         (DataType::Utf8, _) => DataType::Utf8,
         (DataType::Binary, DataType::Utf8) => UUID,
-        (_, DataType::Timestamp(..)) => DataType::Int64,
+        (DataType::Int64, DataType::Utf8) | (_, DataType::Timestamp(..)) => DataType::Int64,
         (DataType::List(own), DataType::List(to)) => DataType::List(collected(own, to)),
         (DataType::Map(own, _), DataType::Map(to, is_sorted)) => DataType::Map(collected(own, to), *is_sorted),
         (DataType::Struct(own), DataType::Struct(to)) => {
@@ -41,12 +41,12 @@ pub(super) fn collected(own: &FieldRef, to: &FieldRef) -> FieldRef {
 
 #[derive(Clone, Copy)]
 pub(super) struct Conversion<'a> {
-    /// The name of the outermost column.
-    pub(super) name: &'a str,
+    /// The column is in the key of a table whose rows can have decimals that were cut off. A rounded one would miss its row.
+    pub(super) is_cut_key: bool,
     /// The type that the program has asked for.
     pub(super) declared: &'a Field,
     pub(super) to: &'a Field,
-    /// Committed rows cannot be refused any more. Earlier releases have committed decimals without digits as zero.
+    /// Committed rows cannot be refused any more. They can have decimals without digits, which are zero.
     pub(super) is_committed: bool,
     /// Whether the structs around a value are there. The values in a missing struct are fillers.
     pub(super) is_present: &'a dyn Fn(usize) -> bool,
@@ -63,13 +63,6 @@ impl Conversion<'_> {
         let text = |row| column.as_string::<i32>().value(row);
         let dated = |row| Some(text(row)).filter(|text| self.is_committed || !has_short_year(text));
         let nulls = column.nulls().cloned();
-        if let (Some(texts), DataType::Time64(_) | DataType::Timestamp(..), false) =
-            (column.as_string_opt::<i32>(), self.to.data_type(), self.is_committed)
-        {
-            let cut = texts.iter().flatten().filter(|text| is_finer(text, 6)).count() as u64;
-            let detail = format_args!("column `{}` keeps microseconds", self.name);
-            Doubts::here().part(self.name).raise(Doubt::CUT_TIME, cut, detail)?;
-        }
         match (self.declared.data_type(), self.to.data_type()) {
             (DataType::List(declared), DataType::List(to)) => {
                 let list = column.as_list();
@@ -89,24 +82,27 @@ impl Conversion<'_> {
                     parts.map(|((declared, to), part)| Conversion { declared, to, is_present, ..self }.apply(part));
                 Ok(Arc::new(StructArray::try_new(to.clone(), parts.collect::<Result<_>>()?, nulls).map_err(failed)?))
             }
+            (_, DataType::Utf8) if column.data_type().is_integer() => self.names(column),
             (_, DataType::FixedSizeBinary(_) | DataType::Utf8) => self.uuids(column),
-            (declared, &DataType::Decimal128(precision, scale)) => {
-                let may_cut = *declared != DataType::Utf8;
-                let expected = format!("a number of at most {precision} digits, {scale} of them after the point");
-                let cut = std::cell::Cell::new(0);
+            (_, &DataType::Decimal128(precision, scale)) => {
+                let (rounded, cut) = (
+                    |row| decimal(text(row), precision, scale, true),
+                    |row| decimal(text(row), precision, scale, false),
+                );
+                let expected = format!(
+                    "a number of at most {precision} digits, {scale} of them after the point. Correct it, or set the {COLUMN_TYPE}"
+                );
                 let decimals = self.each::<Decimal128Type>(column, &expected, &|row| {
-                    let is_old_zero =
-                        || self.is_committed && !text(row).contains(|letter: char| letter.is_ascii_digit());
-                    let shortened = || {
-                        decimal(text(row), precision, scale, may_cut)
-                            .inspect(|_| cut.update(|cut| cut + u64::from(!self.is_committed)))
-                    };
-                    decimal(text(row), precision, scale, false)
-                        .or_else(shortened)
-                        .or_else(|| is_old_zero().then_some(0))
+                    let zero = || (!text(row).contains(|letter: char| letter.is_ascii_digit())).then_some(0);
+                    rounded(row).or_else(|| cut(row).or_else(zero).filter(|_| self.is_committed))
                 })?;
-                let detail = format!("column `{}` keeps {scale} digits after the point", self.name);
-                Doubts::here().part(self.name).raise(Doubt::CUT_DECIMAL, cut.get(), detail).map(|()| decimals)
+                if self.is_cut_key && (0..column.len()).any(|row| column.is_valid(row) && rounded(row) != cut(row)) {
+                    return Err(Error::configuration(format!(
+                        "a key has more than {scale} digits after the point. Rounded, it would miss an existing row in which they \
+                         are cut off. Cut or round it in a map"
+                    )));
+                }
+                Ok(decimals)
             }
             (_, DataType::Date32) => self.each::<Date32Type>(column, "a date such as 2026-05-06", &|row| {
                 dated(row)?.parse().ok().map(Date32Type::from_naive_date)
@@ -116,12 +112,9 @@ impl Conversion<'_> {
                 time.num_microseconds().filter(|_| time.num_days() == 0)
             }),
             _ if column.data_type().is_integer() => {
-                let values = column.as_primitive::<Int64Type>().values();
-                if !self.is_committed
-                    && let count @ 1.. = values.iter().filter(|ms| LIKE_SECONDS.contains(ms)).count()
-                {
-                    let detail = format!("column `{}` takes milliseconds, and gets a time in 1970", self.name);
-                    Doubts::here().part(self.name).raise(Doubt::SECONDS_AS_TIMESTAMP, count as u64, detail)?;
+                for ms in column.as_primitive::<Int64Type>().iter().flatten().filter(|_| !self.is_committed) {
+                    let time = Time { kind: TimeKind::Instant, count: ms.into(), unit_ns: Time::MILLISECOND };
+                    time.check_unit().map_err(|why| Error::new(why.kind(), why.to_string()))?;
                 }
                 self.each::<TimestampMicrosecondType>(column, "a time in ms", &|row| {
                     let ms = column.as_primitive::<Int64Type>().value(row);
@@ -157,12 +150,20 @@ impl Conversion<'_> {
         }
     }
 
+    fn names(self, column: &ArrayRef) -> Result<ArrayRef> {
+        let members = if let Some(Chosen::Members(members)) = Chosen::of(self.declared) { members } else { Vec::new() };
+        let name = |(row, number): (usize, Option<i64>)| match members.iter().find(|(own, _)| Some(*own) == number) {
+            Some((_, name)) => Ok(Some(name.as_str())),
+            None if number.is_none() || !(self.is_present)(row) => Ok(number.and(Some(""))),
+            None => Err(Error::new(ErrorKind::Program, "a number is no member of an enum, so it has no text")),
+        };
+        Ok(Arc::new(column.as_primitive::<Int64Type>().iter().enumerate().map(name).collect::<Result<StringArray>>()?))
+    }
+
     fn uuids(self, column: &ArrayRef) -> Result<ArrayRef> {
         let read = |row| match column.as_string_opt::<i32>().map(|texts| texts.value(row)) {
             _ if !(self.is_present)(row) => Ok(Uuid::nil()),
-            Some(text) => {
-                text.parse().map_err(|_| Error::new(ErrorKind::Program, format!("`{text:.60}` is not a UUID")))
-            }
+            Some(text) => text.parse().map_err(|_| Error::new(ErrorKind::Program, "a text is not a UUID")),
             None => Uuid::from_slice(column.as_fixed_size_binary().value(row)).map_err(failed),
         };
         let ids = (0..column.len()).map(|row| column.is_valid(row).then(|| read(row)).transpose());
@@ -181,11 +182,8 @@ impl Conversion<'_> {
     ) -> Result<ArrayRef> {
         let mut values = vec![A::Native::default(); column.len()];
         for row in (0..column.len()).filter(|row| column.is_valid(*row) && (self.is_present)(*row)) {
-            values[row] = convert(row).ok_or_else(|| {
-                let number = || column.as_primitive::<Int64Type>().value(row).to_string();
-                let value = column.as_string_opt::<i32>().map_or_else(number, |texts| texts.value(row).into());
-                Error::new(ErrorKind::Program, format!("`{value:.60}` is not {expected}"))
-            })?;
+            values[row] =
+                convert(row).ok_or_else(|| Error::new(ErrorKind::Program, format!("a value is not {expected}")))?;
         }
         let values = PrimitiveArray::<A>::new(values.into(), column.nulls().cloned());
         Ok(Arc::new(values.with_data_type(self.to.data_type().clone())))
@@ -212,7 +210,7 @@ mod tests {
         let to = &Field::new("price", DataType::Decimal128(6, 2), true);
         let column: ArrayRef = Arc::new(StringArray::from(vec![text]));
         let converted =
-            Conversion { name: to.name(), declared: to, to, is_committed, is_present: &|_| true }.apply(&column);
+            Conversion { is_cut_key: false, declared: to, to, is_committed, is_present: &|_| true }.apply(&column);
         Some(converted.ok()?.as_primitive::<Decimal128Type>().value(0))
     }
 
@@ -221,16 +219,23 @@ mod tests {
         let texts = ["19.999", "-.5", "+7.", "1E+3", "1.234e3", "15e-3", "1_000", "0009999.99", "0e99"];
         assert_eq!(
             texts.map(|text| cents(text, false).unwrap()),
-            [1999, -50, 700, 100_000, 123_400, 1, 100_000, 999_999, 0]
+            [2000, -50, 700, 100_000, 123_400, 2, 100_000, 999_999, 0]
         );
         for text in ["", "-", ".", "_", "e3", "1e", "--1", "NaN", "10000", "1e99", "1.50 EUR", "1,50", "1.2.3", " 1"] {
             assert_eq!(cents(text, false), None, "{text}");
         }
-        assert_eq!(["1.230", "1.234"].map(|text| decimal(text, 6, 2, false)), [Some(123), None]);
     }
 
     #[test]
-    fn an_empty_decimal_that_a_release_has_committed_blocks_no_rows() {
+    fn a_decimal_is_rounded_with_halves_away_from_zero() {
+        let texts = ["5.9381", "1.2349", "1.235", "-1.235", "0.005", "5e-3", "5e-4", "9999.994"];
+        assert_eq!(texts.map(|text| cents(text, false).unwrap()), [594, 123, 124, -124, 1, 1, 0, 999_999]);
+        assert_eq!(cents("9999.995", false), None);
+    }
+
+    #[test]
+    fn a_committed_decimal_blocks_no_rows() {
+        assert_eq!(cents("9999.995", true), Some(999_999));
         assert_eq!(["", "-", "."].map(|text| cents(text, true)), [Some(0); 3]);
     }
 }

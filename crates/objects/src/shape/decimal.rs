@@ -1,8 +1,8 @@
 //! Parses decimals, in constant memory. An exponent has at most 16 bits, and a result at most 38 digits.
 
-/// Returns a number such as `-12.5` or `1E+3` in units of its last place. Arrow's parsers take `.` for zero, and do not report
-/// that they have dropped digits.
-pub(super) fn decimal(text: &str, precision: u8, scale: i8, may_cut: bool) -> Option<i128> {
+/// Returns a number such as `-12.5` or `1E+3` in units of its last place. Further digits are rounded, with halves away from zero,
+/// or cut off. Arrow's parsers take `.` for zero.
+pub(super) fn decimal(text: &str, precision: u8, scale: i8, rounds: bool) -> Option<i128> {
     let unsigned = text.strip_prefix(['+', '-']).unwrap_or(text);
     let (digits, exponent) = unsigned.split_once(['e', 'E']).unwrap_or((unsigned, "0"));
     let (whole, fraction) = digits.split_once('.').unwrap_or((digits, ""));
@@ -13,7 +13,8 @@ pub(super) fn decimal(text: &str, precision: u8, scale: i8, may_cut: bool) -> Op
         let (digit, before) = (i128::from(letter.to_digit(10)?), units.unwrap_or(0_i128));
         units = Some(match places {
             1.. => before.checked_mul(10)?.checked_add(digit)?,
-            _ => (digit == 0 || may_cut).then_some(before)?,
+            0 => before.checked_add((rounds && digit >= 5).into())?,
+            _ => before,
         });
         places -= 1;
     }

@@ -1,5 +1,6 @@
 //! [`Shape`]: the columns of staged records, in types that tables have.
 
+mod chosen;
 mod convert;
 mod decimal;
 mod uuids;
@@ -17,6 +18,9 @@ use millpond_connector::{Error, ErrorKind, Result};
 use serde::{Deserialize, Serialize};
 use serde_json::json;
 
+#[cfg(feature = "tables")]
+pub(crate) use self::chosen::new_column;
+pub(crate) use self::chosen::{Choices, Chosen};
 use self::convert::{Conversion, collected};
 pub(crate) use self::uuids::{UUID, uuid_mark};
 use crate::parquet::named;
@@ -25,7 +29,7 @@ fn failed(error: impl Into<millpond_connector::BoxError>) -> Error {
     Error::new(ErrorKind::Program, "cannot convert a column").with_source(error)
 }
 
-/// A type of column that the type of a field does not show. Pass it to `column_type` of a sink for Parquet files or a table.
+/// The type of a column. Pass it to `column_type` of a sink for Parquet files or a table, if the type of a field does not show it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[non_exhaustive]
 pub enum ColumnType {
@@ -33,7 +37,7 @@ pub enum ColumnType {
     Timestamp,
     /// A day, from text such as `2026-05-06`.
     Date,
-    /// An exact number, from a `Decimal`, or text such as `12.50` or `1E+3`. Digits beyond the scale are cut off.
+    /// An exact number, from a `Decimal`, or text such as `12.50` or `1E+3`. It is rounded to the scale, with halves away from zero.
     Decimal {
         /// Number of all digits, from 1 to 38.
         precision: u8,
@@ -48,6 +52,8 @@ pub enum ColumnType {
     Uuid,
     /// A time of day, from text such as `13:00:14`. Delta has no such type, and gets the text.
     Time,
+    /// The text of a time, a date or a decimal, which would otherwise get a column of its own type.
+    Text,
 }
 
 pub(crate) type ColumnTypes = BTreeMap<String, ColumnType>;
@@ -61,15 +67,30 @@ pub(crate) struct Shape {
     pub(crate) key: Vec<String>,
 }
 
-/// The columns, their declared types, and the key if there is one.
+/// The columns, their declared types, the key, and the chosen types.
 #[derive(Deserialize)]
-struct Description(String, ColumnTypes, #[serde(default)] Vec<String>);
+struct Description(String, ColumnTypes, #[serde(default)] Vec<String>, #[serde(default)] Choices);
+
+impl Description {
+    fn decode(bytes: &[u8]) -> Result<Self> {
+        serde_json::from_slice(bytes)
+            .map_err(|error| Error::new(ErrorKind::Restore, "staged rows are damaged").with_source(error))
+    }
+}
+
+/// Returns the first value of a staged file.
+pub(crate) fn describe(columns: &Columns, types: &ColumnTypes, key: &[String], choices: &Choices) -> Arc<[u8]> {
+    let mut description = vec![json!(String::from_utf8_lossy(&columns.description())), json!(types)];
+    description.extend((!key.is_empty() || !choices.is_empty()).then(|| json!(key)));
+    description.extend((!choices.is_empty()).then(|| json!(choices)));
+    json!(description).to_string().as_bytes().into()
+}
 
 impl Shape {
-    pub(crate) fn new(columns: Columns, types: &ColumnTypes, key: &[String]) -> Result<Self> {
+    pub(crate) fn new(columns: Columns, types: &ColumnTypes, key: &[String], choices: &Choices) -> Result<Self> {
         let (schema, mut unused) = (columns.schema(), types.clone());
         let fields = schema.fields().iter().map(|field| in_table(field, field.name(), &mut unused));
-        let fields: Fields = fields.collect::<Result<_>>()?;
+        let fields = chosen::marked(&fields.collect::<Result<_>>()?, choices);
         if let Some(name) = unused.keys().next() {
             return Err(Error::configuration(format!("{COLUMN_TYPE} names `{name}`, but there is no such column")));
         }
@@ -79,15 +100,37 @@ impl Shape {
                 "`upsert` names `{name}`, which must be a column, and neither nested nor a float"
             )));
         }
-        let mut description = vec![json!(String::from_utf8_lossy(&columns.description())), json!(types)];
-        description.extend((!key.is_empty()).then(|| json!(key)));
-        Ok(Shape { columns, description: json!(description).to_string().as_bytes().into(), fields, key: key.to_vec() })
+        Ok(Shape { description: describe(&columns, types, key, choices), columns, fields, key: key.to_vec() })
     }
 
+    #[cfg(feature = "tables")]
     pub(crate) fn from_description(description: &[u8]) -> Result<Self> {
-        let Description(columns, types, key) = serde_json::from_slice(description)
-            .map_err(|error| Error::new(ErrorKind::Restore, "staged rows are damaged").with_source(error))?;
-        Shape::new(Columns::from_description(columns.as_bytes())?, &types, &key)
+        let Description(columns, types, key, choices) = Description::decode(description)?;
+        Shape::new(Columns::from_description(columns.as_bytes())?, &types, &key, &choices)
+    }
+
+    /// Returns the shape of the staged records of a Parquet sink, and the columns of its file. Without declared types, a file has
+    /// unsigned numbers, and `nullable` can allow records that lack fields.
+    pub(crate) fn of_file(
+        description: &[u8],
+        keeps_text: bool,
+        nullable: &dyn Fn(&Columns) -> bool,
+    ) -> Result<(Self, Fields)> {
+        let (columns, types, choices) = if description.starts_with(b"[") {
+            let Description(columns, types, _, choices) = Description::decode(description)?;
+            (Columns::from_description(columns.as_bytes())?, types, choices)
+        } else {
+            (Columns::from_description(description)?, ColumnTypes::new(), Choices::new())
+        };
+        let shape = if types.is_empty() {
+            let columns = if nullable(&columns) { columns.nullable() } else { columns };
+            let fields = chosen::marked(columns.schema().fields(), &choices);
+            Shape { columns, description: description.into(), fields, key: Vec::new() }
+        } else {
+            Shape::new(columns, &types, &[], &choices)?
+        };
+        let in_file = chosen::in_file(&shape.fields, keeps_text);
+        Ok((shape, in_file))
     }
 
     pub(crate) fn description(&self) -> Arc<[u8]> {
@@ -100,8 +143,15 @@ impl Shape {
     }
 
     /// Refuses a value that does not fit its column. After its batch is committed, it would block all later rows.
-    /// `non_empty` has the positions of the fields that cannot hold an empty text.
-    pub(crate) fn check(&self, records: &Records, fields: &Fields, non_empty: &[usize]) -> Result<()> {
+    /// `non_empty` has the positions of the fields that cannot hold an empty text. With `has_cut_keys`, the table
+    /// can have keys whose decimals were cut off, and not rounded.
+    pub(crate) fn check(
+        &self,
+        records: &Records,
+        fields: &Fields,
+        non_empty: &[usize],
+        has_cut_keys: bool,
+    ) -> Result<()> {
         let is_same = |(own, field): (&FieldRef, &FieldRef)| own.data_type() == field.data_type();
         if self.columns.schema().fields().iter().zip(fields).all(is_same)
             && self.fields.iter().zip(fields).all(is_same)
@@ -111,7 +161,11 @@ impl Shape {
         {
             return Ok(());
         }
-        let mut rows = Rows { is_committed: false, ..self.rows(fields)? };
+        let mut rows = Rows {
+            is_committed: false,
+            cut_keys: if has_cut_keys { self.key.clone() } else { Vec::new() },
+            ..self.rows(fields)?
+        };
         let pushed = records.iter().try_for_each(|record| rows.push(self.split(record.value().unwrap_or_default()).1));
         let checked = pushed.and_then(|()| rows.finish());
         let rows = checked.map_err(|error| error.context("a value does not fit its column"))?;
@@ -130,7 +184,13 @@ impl Shape {
         let built: Fields =
             self.columns.schema().fields().iter().zip(fields).map(|(own, to)| collected(own, to)).collect();
         let builder = self.columns.builder_as(&built)?;
-        Ok(Rows { builder, declared: self.fields.clone(), fields: fields.clone(), is_committed: true })
+        Ok(Rows {
+            builder,
+            declared: self.fields.clone(),
+            fields: fields.clone(),
+            is_committed: true,
+            cut_keys: Vec::new(),
+        })
     }
 }
 
@@ -139,27 +199,25 @@ pub(crate) struct Rows {
     declared: Fields,
     fields: Fields,
     is_committed: bool,
+    cut_keys: Vec<String>,
 }
 
 impl Rows {
-    /// Returns a builder that keeps the types of the columns.
-    pub(crate) fn unconverted(columns: &Columns) -> Result<Self> {
-        Ok(Rows { builder: columns.builder()?, declared: Fields::empty(), fields: Fields::empty(), is_committed: true })
-    }
-
     pub(crate) fn push(&mut self, encoded: &[u8]) -> Result<()> {
         self.builder.push(encoded)
     }
 
     /// Returns the rows, and begins anew.
     pub(crate) fn finish(&mut self) -> Result<RecordBatch> {
-        if self.declared.is_empty() {
-            return self.builder.finish();
-        }
         let mut columns = Vec::new();
         for ((declared, to), column) in self.declared.iter().zip(&self.fields).zip(self.builder.finish()?.columns()) {
-            let conversion =
-                Conversion { name: to.name(), declared, to, is_committed: self.is_committed, is_present: &|_| true };
+            let conversion = Conversion {
+                is_cut_key: self.cut_keys.contains(to.name()),
+                declared,
+                to,
+                is_committed: self.is_committed,
+                is_present: &|_| true,
+            };
             columns.push(conversion.apply(column).map_err(|error| error.context(format!("column `{}`", to.name())))?);
         }
         RecordBatch::try_new(Arc::new(Schema::new(self.fields.clone())), columns).map_err(failed)
@@ -210,6 +268,7 @@ fn declared(field: &Field, path: &str, to: ColumnType) -> Result<FieldRef> {
         (ColumnType::Uuid, DataType::Utf8 | DataType::Binary) => {
             return Ok(Arc::new(field.clone().with_data_type(UUID).with_metadata([uuid_mark()].into())));
         }
+        (ColumnType::Text, DataType::Utf8 | DataType::Int64) => DataType::Utf8,
         (ColumnType::Time, DataType::Utf8) => DataType::Time64(TimeUnit::Microsecond),
         (ColumnType::Date, DataType::Utf8) => DataType::Date32,
         (ColumnType::Decimal { precision: precision @ 1..=38, scale }, DataType::Utf8) if scale <= precision => {

@@ -21,7 +21,6 @@ pub(crate) mod writer;
 
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
-use millpond_connector::doubt::{Doubt, Doubts};
 use millpond_connector::{Error, ErrorKind, Result};
 
 pub(crate) use self::layout::{DataFile, Definition, Layout, LiveFiles, Replaced, failed, malformed, unsupported};
@@ -65,6 +64,8 @@ pub(crate) struct Commit<'a> {
     pub(crate) shape: &'a Shape,
     pub(crate) files: &'a [DataFile],
     pub(crate) replaced: &'a Replaced,
+    /// Whether it may add a column that another program has dropped.
+    pub(crate) may_add_again: bool,
 }
 
 impl Commit<'_> {
@@ -72,15 +73,16 @@ impl Commit<'_> {
         self.files.is_empty() && self.replaced.is_empty()
     }
 
-    /// Raises a doubt for each of the columns that it adds again.
-    pub(crate) fn doubt_dropped(&self, columns: &[String], doubts: &Doubts) -> Result<()> {
+    /// Fails if there are columns that it would add again.
+    pub(crate) fn check_dropped(&self, columns: &[String]) -> Result<()> {
+        let Some(column) = columns.first().filter(|_| !self.may_add_again) else { return Ok(()) };
         // The thread that ships would retry an error of the configuration.
         let kind = if self.is_fence() { ErrorKind::Configuration } else { ErrorKind::Restore };
-        columns.iter().try_for_each(|column| {
-            let detail = format!("column `{column}` was dropped, and the records still have its field");
-            let raised = doubts.part(column).raise(Doubt::DROPPED_COLUMN, 1, detail);
-            raised.map_err(|refusal| Error::new(kind, refusal.to_string()))
-        })
+        let what = format!(
+            "column `{column}` was dropped, and the records still have its field. Add the column yourself, or start once with \
+             accept_changed_program(). To drop a column, first run the program without its field"
+        );
+        Err(Error::new(kind, what))
     }
 }
 

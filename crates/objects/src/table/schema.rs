@@ -14,7 +14,7 @@ use serde_json::{Value, json};
 
 use super::malformed;
 use super::transform::Transform;
-use crate::shape::{UUID, uuid_mark};
+use crate::shape::{Chosen, UUID, new_column, uuid_mark};
 
 /// Where a schema has a type.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -110,7 +110,7 @@ fn merge_slot(dialect: &mut dyn Dialect, holder: &mut Value, slot: Slot, wanted:
         holder[key] = match own {
             DataType::Struct(_) => empty(),
             _ if own.is_nested() => json!({"type": own_name}),
-            _ => json!(own_name),
+            _ => json!(type_name(dialect, new_column(wanted).data_type())),
         };
         dialect.add(holder, slot)?;
     }
@@ -127,6 +127,8 @@ fn merge_slot(dialect: &mut dyn Dialect, holder: &mut Value, slot: Slot, wanted:
         ))
     };
     let data = match own {
+        // The text of a UUID, or the name of a member.
+        DataType::Binary | DataType::Int64 if found_name == "string" && Chosen::of(wanted).is_some() => DataType::Utf8,
         _ if own.is_integer() => [DataType::Int64, DataType::Int32, DataType::Int16, DataType::Int8]
             .into_iter()
             .find(|wide| wide.primitive_width() >= own.primitive_width() && type_name(dialect, wide) == found_name)

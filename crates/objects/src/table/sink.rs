@@ -12,7 +12,7 @@ use serde::de::DeserializeOwned;
 use super::Definition;
 use super::keys::check_mirrored;
 use super::writer::{Open, Writer};
-use crate::shape::ColumnType;
+use crate::shape::{Chosen, ColumnType};
 use crate::{ObjectSink, Parquet};
 
 /// Appends records of type `T` to a table, exactly once. You create it as a `DeltaSink` or an `IcebergSink`.
@@ -79,6 +79,13 @@ impl<T, F> TableSink<T, F> {
     /// For a list or a map, this is the type of its values. `lines.price` names a field of the structs in column `lines`.
     pub fn column_type(mut self, name: impl Into<String>, to: ColumnType) -> Self {
         self.encoder.types.insert(name.into(), to);
+        self
+    }
+
+    /// Says that the numbers of a field are the members of an enum. A column of text gets their names.
+    #[doc(hidden)]
+    pub fn enum_members(mut self, name: String, members: Vec<(i64, String)>) -> Self {
+        self.encoder.members.insert(name, Chosen::Members(members));
         self
     }
 

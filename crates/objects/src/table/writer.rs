@@ -2,10 +2,10 @@
 
 use std::fmt;
 use std::ops::RangeInclusive;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
 
 use millpond_connector::sink::{Records, SinkStart};
-use millpond_connector::{Error, ErrorKind, Result};
+use millpond_connector::{Error, ErrorKind, Inherited, Result};
 
 use super::keys::Keys;
 use super::upsert::Index;
@@ -27,6 +27,7 @@ pub(crate) struct Writer {
     client: Mutex<Option<ObjectFiles>>,
     /// The layout at the last fence.
     layout: Mutex<Option<Layout>>,
+    inherited: OnceLock<Arc<Inherited>>,
 }
 
 struct Fenced {
@@ -62,6 +63,7 @@ impl Writer {
             fenced: Mutex::default(),
             client: Mutex::default(),
             layout: Mutex::default(),
+            inherited: OnceLock::new(),
         }
     }
 
@@ -97,7 +99,14 @@ impl Writer {
                 outbox.set_fences(marks.fence)?;
             }
             Ok(log
-                .commit(&Commit { writer: &writer, marks, shape, files: &[], replaced: &Replaced::new() })?
+                .commit(&Commit {
+                    writer: &writer,
+                    marks,
+                    shape,
+                    files: &[],
+                    replaced: &Replaced::new(),
+                    may_add_again: start.accepts_change(),
+                })?
                 .then_some(marks))
         })?;
         let room_bytes = crate::shipper::object_room(start);
@@ -137,11 +146,13 @@ impl Table for Writer {
         let (shape, layout) = (self.shape()?, lock(&self.layout));
         let (fields, non_empty) =
             layout.as_ref().map_or((&shape.fields, &[][..]), |layout| (&layout.fields, &layout.non_empty));
-        shape.check(records, fields, non_empty).map_err(|error| error.context(&self.name))
+        let has_cut_keys = self.inherited.get().is_some_and(|inherited| inherited.has_older_rows());
+        shape.check(records, fields, non_empty, has_cut_keys).map_err(|error| error.context(&self.name))
     }
 
     fn fence(&self, start: &SinkStart, task: u32, stage: &Stage<'_>) -> Result<()> {
         self.cancel();
+        self.inherited.get_or_init(|| start.inherited());
         let fenced = self.take_over(start, task, stage).map_err(|error| error.context(&self.name))?;
         *lock(&self.client) = Some(fenced.log.files().clone());
         *lock(&self.fenced) = Some(fenced);
@@ -205,6 +216,7 @@ impl Fenced {
                 shape: &written.shape,
                 files: &written.files,
                 replaced: &written.replaced,
+                may_add_again: false,
             };
             Ok(self.log.commit(&commit)?.then_some(()))
         });

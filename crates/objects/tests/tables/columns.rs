@@ -2,9 +2,12 @@
 
 use std::collections::BTreeMap;
 
+use chrono::{DateTime, Utc};
 use millpond::objects::ColumnType;
+use rust_decimal::Decimal;
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
+use uuid::Uuid;
 
 use crate::support::{Machine, NEVER, Order, Table, assert_says, order, sink};
 
@@ -140,4 +143,58 @@ fn a_table_that_cannot_take_the_records_is_refused_with_the_column() {
             "`id` cannot be converted",
         );
     }
+}
+
+#[test]
+fn a_table_keeps_its_columns_of_text_and_their_keys_and_commits_what_is_staged() {
+    #[derive(Serialize, Deserialize)]
+    struct Sale<At, Price, Id> {
+        id: u64,
+        at: At,
+        price: Price,
+        uid: Id,
+    }
+    let (at, price) = ("2026-12-01T10:00:00.123456789Z", "9.50");
+    for table in Table::both() {
+        let machine = Machine::new();
+        let texts =
+            |id, at: &str| Sale { id, at: at.to_owned(), price: price.to_owned(), uid: Uuid::nil().to_string() };
+        machine.start(sink!(table, upsert(["at"]))).unwrap().commit(&[texts(0, at)]).unwrap();
+        machine.start(sink!(table, upsert(["at"]), commit_interval(NEVER))).unwrap().commit(&[texts(1, "")]).unwrap();
+        let typed: Sale<DateTime<Utc>, Decimal, Uuid> =
+            Sale { id: 2, at: at.parse().unwrap(), price: price.parse().unwrap(), uid: Uuid::nil() };
+        machine.start(sink!(table, upsert(["at"]))).unwrap().commit(&[typed]).unwrap();
+        assert_eq!(shown(&table, "read()"), json!([texts(1, ""), texts(2, at)]));
+    }
+}
+
+#[test]
+fn a_timestamp_refuses_seconds_and_microseconds() {
+    let table = Table::delta();
+    let machine = Machine::new();
+    let commit =
+        |id| machine.start(sink!(table, column_type("id", ColumnType::Timestamp))).unwrap().commit(&[order(id)]);
+    for number in [1_700_000_000, 1_700_000_000_000_000] {
+        let error = commit(number).unwrap_err();
+        assert_eq!(error.kind(), millpond::ErrorKind::Configuration);
+        assert_says(error, "column `id`: the timestamp counts milliseconds");
+    }
+    commit(1_700_000_000_000).unwrap();
+    assert_eq!(table.python("print([row['id'].year for row in read().to_pylist()])"), "[2023]");
+}
+
+#[test]
+fn a_staged_file_begins_with_the_chosen_types() {
+    let (table, machine) = (Table::delta(), Machine::new());
+    let members = vec![(3, "HIGH".to_owned())];
+    let sink = sink!(table, commit_interval(NEVER), enum_members("_2".into(), members.clone()));
+    let mut started = machine.start(sink).unwrap();
+    started.commit(&[(DateTime::<Utc>::UNIX_EPOCH, 3_i64)]).unwrap();
+    let named = |directory: std::path::PathBuf, prefix| {
+        let mut entries = std::fs::read_dir(directory).unwrap().map(Result::unwrap);
+        entries.find(|entry| entry.file_name().to_string_lossy().starts_with(prefix)).unwrap().path()
+    };
+    let file = std::fs::read(named(named(machine.disk.path().join("out"), "batch-"), "part")).unwrap();
+    let wanted = br#"["{\"structure\":\"(String, i64)\",\"names\":[]}",{},[],{"_1":{"Type":"Timestamp"},"_2":{"Members":[[3,"HIGH"]]}}]"#;
+    assert!(file.starts_with(&[&(wanted.len() as u32).to_le_bytes()[..], wanted].concat()), "{}", file.escape_ascii());
 }

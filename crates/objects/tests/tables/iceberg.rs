@@ -155,3 +155,41 @@ fn expired_snapshots_go_with_the_files_that_only_they_need() {
     );
     table.wait_for("not unused_manifests()");
 }
+
+#[test]
+fn a_dropped_column_comes_back_only_if_the_start_accepts_the_change() {
+    let (table, disk) = (Table::iceberg(), tempfile::TempDir::new().unwrap());
+    let Table::Iceberg { catalog, name } = &table else { unreachable!() };
+    let drop_column = || _ = table.python("table().update_schema().delete_column('shop').commit()");
+    let columns = || table.python("print(*table().schema().column_names)");
+    let run = |accepts: bool, meanwhile: &dyn Fn()| {
+        let builder = StreamingContext::builder("shop").directory(disk.path()).batch_interval(milliseconds(50));
+        let (pusher, source) = millpond::source::channel::<u64>();
+        let context = if accepts { builder.accept_changed_program() } else { builder }.open(|graph| {
+            let sink = IcebergSink::to(catalog, name).commit_interval(Duration::ZERO);
+            graph.source("in", source).map(crate::support::order).sink("out", sink);
+            Ok(())
+        });
+        let running = context?.start()?;
+        meanwhile();
+        pusher.push_blocking(1)?;
+        running.stop_gracefully()
+    };
+    run(false, &|| ()).unwrap();
+    drop_column();
+    assert_says(run(false, &|| ()).unwrap_err(), "column `shop` was dropped");
+    assert_eq!(columns(), "id");
+    run(true, &|| ()).unwrap();
+    assert_eq!(columns(), "id shop");
+    assert_says(run(true, &drop_column).unwrap_err(), "column `shop` was dropped");
+    assert_eq!(columns(), "id");
+}
+
+#[test]
+fn snapshots_expire_after_five_days_by_default() {
+    let table = Table::iceberg();
+    table.python("create(); append_long_ago(7, 6, 0)");
+    Machine::new().start(sink!(table)).unwrap().commit_each(3..4);
+    assert_eq!(table.ids(), [0, 1, 2, 3]);
+    assert_eq!(table.python("print(min(one.sequence_number for one in table().snapshots()))"), "2");
+}

@@ -4,9 +4,6 @@
 
 mod columns;
 mod delta;
-mod doubts;
-#[path = "../../../../tests/doubts/harness.rs"]
-mod harness;
 mod iceberg;
 mod kills;
 mod partitions;

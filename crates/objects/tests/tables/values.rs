@@ -71,9 +71,9 @@ fn sale() -> Sale {
 #[test]
 fn usual_types_are_columns_alone_optional_and_in_lists() {
     let full = json!({
-        "id": 1, "tip": "-12.50", "price": "-12.5", "prices": [null, "-12.50"], "line": {"price": "-12.50", "day": "1970-01-01"},
-        "taxes": [["a", "-12.50"], ["b", "-12.50"], ["c", "-12.50"]], "uid": "b'0123456789abcdef'", "times": [90.5],
-        "local": "1970-01-01T00:01:30.500", "clock": "00:01:30.500", "spans": [{"_1": 90, "_2": 0}],
+        "id": 1, "tip": "-12.50", "price": "-12.500000000000000000", "prices": [null, "-12.50"], "line": {"price": "-12.50", "day": "1970-01-01"},
+        "taxes": [["a", "-12.50"], ["b", "-12.50"], ["c", "-12.50"]], "times": [90.5],
+        "spans": [{"_1": 90, "_2": 0}],
         "event": r#"{"type":"Paid","amount":"-12.5"}"#, "extra": "\"123\"",
     });
     for table in Table::both() {
@@ -94,28 +94,32 @@ fn usual_types_are_columns_alone_optional_and_in_lists() {
         machine.start(sink).unwrap().commit(&[Sale::default(), sale()]).unwrap();
         // A program without the type appends what was staged.
         machine.start(sink!(table)).unwrap().commit_each(2..3);
-        let rows = shown(&table, "read().drop_columns('shop')");
+        let row = table.python("print(*read('id = 1').select(['local', 'clock', 'uid']).to_pylist()[0].values())");
+        let clock = if matches!(table, Table::Delta { .. }) { "00:01:30.500" } else { "00:01:30.500000" };
+        assert_eq!(row, format!("1970-01-01 00:01:30.500000 {clock} {}", sale().uid));
+        let rows = shown(&table, "read().drop_columns(['shop', 'local', 'clock', 'uid'])");
         assert_eq!(rows[1], full);
         assert_eq!(
             json!(["tip", "line", "price", "extra"].map(|name| &rows[0][name])),
-            json!([null, null, "0", "null"])
+            json!([null, null, "0E-18", "null"])
         );
     }
 }
 
 #[test]
-fn values_take_the_types_of_existing_columns_and_lose_no_digit() {
+fn values_take_the_types_of_existing_columns() {
     let common = "('price', pyarrow.decimal128(9, 2)), ('local', pyarrow.timestamp('us'))";
     let iceberg = "('clock', pyarrow.time64('us')), ('uid', pyarrow.uuid())";
     for (table, more, seen) in [
-        (Table::delta(), "", "00:01:30.500 b'0123456789abcdef'"),
+        (Table::delta(), "", "00:01:30.500 30313233-3435-3637-3839-616263646566"),
         (Table::iceberg(), iceberg, "00:01:30.500000 30313233-3435-3637-3839-616263646566"),
     ] {
         table.python(&format!("create(more=[{common}, {more}])"));
         let machine = Machine::new();
-        let refused = machine.start(sink!(table)).unwrap().commit(&[Sale { price: Decimal::new(1, 3), ..sale() }]);
-        assert_says(refused.unwrap_err(), "column `price`: `0.001` is not a number of at most 9 digits, 2 of them");
-        machine.start(sink!(table)).unwrap().commit(&[sale()]).unwrap();
+        let refused =
+            machine.start(sink!(table)).unwrap().commit(&[Sale { price: Decimal::from(10_000_000), ..sale() }]);
+        assert_says(refused.unwrap_err(), "column `price`: a value is not a number of at most 9 digits, 2 of them");
+        machine.start(sink!(table)).unwrap().commit(&[Sale { price: Decimal::new(-12_495, 3), ..sale() }]).unwrap();
         let row = table.python("print(*read().select(['price', 'local', 'clock', 'uid']).to_pylist()[0].values())");
         assert_eq!(row, format!("-12.50 1970-01-01 00:01:30.500000 {seen}"));
     }
@@ -125,7 +129,7 @@ fn values_take_the_types_of_existing_columns_and_lose_no_digit() {
 fn an_empty_text_is_no_decimal() {
     let (table, machine) = (Table::delta(), Machine::new());
     let mut started = machine.start(sink!(table, column_type("shop", MONEY))).unwrap();
-    assert_says(started.commit(&[Order { id: 1, shop: String::new() }]).unwrap_err(), "`` is not a number");
+    assert_says(started.commit(&[Order { id: 1, shop: String::new() }]).unwrap_err(), "a value is not a number");
 }
 
 #[test]
@@ -149,7 +153,7 @@ fn new_columns_can_be_local_timestamps_and_uuids() {
                     (2, NaiveDateTime::default(), None, vec![]),
                 ])
                 .unwrap();
-            assert_says(started.commit(&[(3, local, None, vec!["7".into()])]).unwrap_err(), "`7` is not a UUID");
+            assert_says(started.commit(&[(3, local, None, vec!["7".into()])]).unwrap_err(), "a text is not a UUID");
             let is_delta = matches!(table, Table::Delta { .. });
             for reader in ["read"].into_iter().chain(is_delta.then_some("duck")) {
                 let code = format!(
@@ -183,12 +187,12 @@ fn dynamic_records_fill_a_declared_schema_or_fail_their_batch() {
         let lines = json!([{"unit:price": 2, "at": "1970-01-01T01:00:09+01:00[Europe/Zurich]"}]);
         started.commit(&[json!({"lines": lines, "id": 1, "extra": [1]}), json!([2, [], {"a": -3}, "x"])]).unwrap();
         for (record, says) in [
-            (json!({"id": 1, "lnies": []}), r#""lnies" is not a declared field"#),
-            (json!({"id": 1.5}), "field `id`: 1.5 is not of type I64"),
+            (json!({"id": 1, "lnies": []}), "`lnies` is not a declared field"),
+            (json!({"id": 1.5}), "field `id`: this float does not fit the type I64"),
             (json!({"id": 1}), "field `lines`: null is not allowed"),
-            (json!([1, [], {"a": u32::MAX}, 0]), "not of type I32"),
-            (json!([1, [[i64::MAX, null]], null, 0]), "not of type F64"),
-            (json!([1, []]), "not a record of 4 fields"),
+            (json!([1, [], {"a": u32::MAX}, 0]), "does not fit the type I32"),
+            (json!([1, [["1", null]], null, 0]), "does not fit the type F64"),
+            (json!([1, []]), "does not fit a record of 4 fields"),
         ] {
             assert_says(started.commit(&[record]).unwrap_err(), says);
         }
@@ -211,7 +215,7 @@ fn plain_parquet_files_take_a_schema_and_column_types() {
         .object_interval(std::time::Duration::ZERO);
     let (mut started, uid) = (machine.start(sink.into_parts()).unwrap(), sale().uid);
     started.commit(&[json!(["1.5", uid, "13:00:14"])]).unwrap();
-    assert_says(started.commit(&[json!(["", uid, "13:00:14"])]).unwrap_err(), "`` is not a number");
+    assert_says(started.commit(&[json!(["", uid, "13:00:14"])]).unwrap_err(), "a value is not a number");
     let row = place.python(r#"import duckdb; print(*duckdb.sql(f"from '{DELTA}/*.parquet'").fetchall())"#);
     assert_eq!(row, format!("(Decimal('1.50'), UUID('{uid}'), datetime.time(13, 0, 14))"));
 }

@@ -1,9 +1,7 @@
 """Finds the columns of a Parquet file or a table from the annotations of its rows."""
 
-import contextlib
 import copy
 import enum
-import functools
 import re
 import typing
 from collections.abc import Mapping
@@ -12,7 +10,7 @@ from decimal import Decimal
 from typing import Any, Literal
 from uuid import UUID
 
-from millpond import _codec, _doubts, _parse, _rows, _types
+from millpond import _codec, _parse, _rows, _types
 from millpond._functions import in_order
 
 Field = tuple[str, str, list[Any]]
@@ -32,11 +30,10 @@ class Columns:
     def __init__(self, row_type: Any, declared: Mapping[str, str]) -> None:
         self.converted: list[tuple[str, str, int, int]] = []
         """The path of each column that the sink converts, with its type, precision and scale."""
-        self.decimals: dict[tuple[str | None, ...], int | None] = {}
-        """The decimals, with the scale of those whose type is not declared. None in a path stands for all values of a list or a dict."""
+        self.decimals: dict[tuple[str | None, ...], None] = {}
+        """The paths of the decimals. None in a path stands for all values of a list or a dict."""
         self.numbered: list[tuple[str | None, ...]] = []
         """The enums whose columns are integers."""
-        self.doubts: list[_doubts.Deferred] = []
         self._declared, self._outer = dict(declared), [row_type]
         if not (hints := row_type if isinstance(row_type, Mapping) else _public_hints(row_type)):
             raise TypeError(f"row_type must be a class with annotations, or a dict such as {{'id': int}}, but it is {row_type!r}")
@@ -81,10 +78,7 @@ class Columns:
             limits = getattr(annotation, "__metadata__", ())
             scale = next((one.decimal_places for one in limits if getattr(one, "decimal_places", None) is not None), None)
             digits = next((one.max_digits for one in limits if scale is not None and getattr(one, "max_digits", None)), 38)
-            self.decimals[path] = scale = _DEFAULT_SCALE if scale is None else scale
-            return f"decimal({digits}, {scale})"
-        if isinstance(cls, enum.EnumMeta) and issubclass(cls, int) and not issubclass(cls, enum.Flag):
-            self.doubts.append(("enum_column", "a column gets the names of an IntEnum", ".".join(filter(None, path)), 1))
+            return f"decimal({digits}, {_DEFAULT_SCALE if scale is None else scale})"
         if isinstance(cls, enum.EnumMeta) or _codec.is_text_class(cls):
             return "text"
         if getattr(cls, "__module__", "").startswith("pydantic.") and cls.__name__ in _OF_PYDANTIC:
@@ -92,12 +86,12 @@ class Columns:
         return next((_PLAIN[base] for base in getattr(cls, "__mro__", ()) if base in _PLAIN), "json")
 
     def with_decimals(self, row: Any) -> Any:
-        """Returns a row with a `Decimal` for each `int` among decimals, and values for numbered enums. Refuses to lose digits."""
+        """Returns a row with a `Decimal` for each `int` among decimals, and values for numbered enums."""
         names = [name for name, *_ in self.fields]
         is_named, is_list = isinstance(row, Mapping) or _codec.fields_of(type(row)), isinstance(row, tuple | list)
         changed = named = row if is_named else dict(zip(names, row if is_list else [row], strict=False))
-        for path, scale in self.decimals.items():
-            changed = _changed(changed, path, functools.partial(_decimal, path, scale))
+        for path in self.decimals:
+            changed = _changed(changed, path, lambda value: Decimal(value) if type(value) is int else value)
         for path in self.numbered:
             changed = _changed(changed, path, lambda member: getattr(member, "value", member))
         if changed is named:
@@ -105,25 +99,38 @@ class Columns:
         return changed if is_named else (*changed.values(), *row[len(names) :]) if is_list else changed[names[0]]
 
 
+class SinkColumns(Columns):
+    """Those of a sink, which meets tables that exist already."""
+
+    def __init__(self, row_type: Any, declared: Mapping[str, str]) -> None:
+        self.enums: list[tuple[str, list[tuple[int, str]]]] = []
+        """The path of each `IntEnum`, with the values and names of its members. A column of text gets the names."""
+        super().__init__(row_type, declared)
+
+    def _type(self, one: Any, annotation: Any, path: tuple[str | None, ...]) -> tuple[str, list[Field]]:
+        column = ".".join(filter(None, path))
+        declared, options = self._declared.get(column), _rows.options_of(annotation)
+        if _is_int_enum(one) and declared in (None, "text"):
+            self.enums.append((column, [(member.value, member.name) for member in one]))
+            if self._declared.pop(column, None):
+                self.converted.append((column, "text", 0, 0))
+            return "int64", []
+        if declared is None and one is float and int in options:
+            return "number", []
+        if declared is None and one is str and any(map(_is_int_enum, options)):
+            return "json", []
+        return super()._type(one, annotation, path)
+
+
+def _is_int_enum(cls: Any) -> bool:
+    return isinstance(cls, enum.EnumMeta) and issubclass(cls, int) and not issubclass(cls, enum.Flag)
+
+
 def _common(types: list[Any]) -> Any:
     """Returns the type of a column for a union."""
     if types and all(one in _WITH_TEXT or isinstance(one, enum.EnumMeta) or _codec.is_text_class(one) for one in types):
         return str
     return next((wide for wide in (float, Decimal) if set(types) == {int, wide}), Any)
-
-
-def _decimal(path: tuple[str | None, ...], scale: int | None, value: Any) -> Any:
-    number = value
-    if type(value) in (int, str):
-        with contextlib.suppress(ArithmeticError):  # The sink refuses a text that is no number.
-            number = Decimal(value)
-    if scale is not None and isinstance(number, Decimal) and number.is_finite() and 10**scale % number.as_integer_ratio()[1]:
-        column = ".".join(filter(None, path))
-        raise ValueError(
-            f"{column} has more than {scale} digits after the point. Round it, "
-            f"or let the sink cut them off with column_types={{{column!r}: 'decimal(38, {scale})'}}"
-        )
-    return number if type(value) is int else value
 
 
 def _changed(value: Any, path: tuple[str | None, ...], change: _parse.Parse) -> Any:

@@ -6,7 +6,8 @@ name, and tuples by position. Classes, lists and dicts can nest. A value of any 
 `column_types` replaces the type of a column, or of a field such as `lines.price`: `int32`, `float32`, `text`, `json`,
 `timestamp`, `local_timestamp`, `date`, `time`, `uuid` or `decimal(12, 2)`. In an existing table, `text` fits the last six too. By
 default a `datetime` needs a zone, and a `Decimal` has 20 digits before the point and 18 after it, or those of its field in pydantic.
-An `int` for a timestamp counts milliseconds, and a `timedelta` is stored as microseconds. For an `IntEnum`, choose `int64` or `text`.
+An `int` for a timestamp counts milliseconds, and a `timedelta` is stored as microseconds. An `IntEnum` gets its numbers, or
+its names in a column of text. A decimal is rounded to the scale of its column.
 """
 
 from __future__ import annotations
@@ -15,7 +16,7 @@ import os
 from collections.abc import Mapping, Sequence
 from typing import TYPE_CHECKING, Any, TypedDict
 
-from millpond._columns import Columns
+from millpond._columns import SinkColumns
 from millpond._types import Duration, milliseconds
 from millpond.connectors import Path, Settings, Sink, as_list, as_texts, positive
 
@@ -31,9 +32,9 @@ def _url(path: Path) -> str:
 
 
 def _of_columns(row_type: RowType, column_types: Mapping[str, str] | None) -> dict[str, Any]:
-    columns = Columns(row_type, column_types or {})
+    columns = SinkColumns(row_type, column_types or {})
     check = columns.with_decimals if columns.decimals or columns.numbered else None
-    found = {"fields": columns.fields, "column_types": columns.converted, "doubts": columns.doubts}
+    found = {"fields": columns.fields, "column_types": columns.converted, "enums": columns.enums}
     return {"format": "columns", "check": check, **found}
 
 

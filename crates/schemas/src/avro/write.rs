@@ -1,13 +1,13 @@
 //! Writes a datum.
 
 use apache_avro::schema::{RecordSchema, Schema as Type, UuidSchema};
-use millpond_connector::rules::Rules;
-use millpond_connector::{BoxError, Doubt};
+use millpond_connector::{BoxError, ErrorKind};
 use serde_json::Value as Json;
 use uuid::Uuid;
 
 use super::names::substitute;
-use super::{Avro, DEFAULT, DURATION, size_of, time_of};
+use super::{Avro, DEFAULT, DURATION, MEANING, size_of, time_of};
+use crate::debezium::counted;
 use crate::value::{Mismatch, Outcome, Time, Value, decimal, deeper};
 use crate::zigzag;
 
@@ -19,15 +19,15 @@ impl crate::schema::Writer for Avro {
     }
 
     fn append(&self, value: &Value<'_>, out: &mut Vec<u8>) -> Result<(), BoxError> {
-        Ok(Writer { avro: self, out, evolves: false }.root(value)?)
+        Ok(Writer { avro: self, out, evolves: false, ignores_names: false }.root(value)?)
     }
 }
 
 impl Avro {
     /// Writes what another version of the schema has read. It may have further fields and symbols.
-    pub(crate) fn evolve(&self, value: &Value<'_>) -> Outcome<Vec<u8>> {
+    pub(crate) fn evolve(&self, value: &Value<'_>, ignores_names: bool) -> Outcome<Vec<u8>> {
         let mut out = Vec::new();
-        Writer { avro: self, out: &mut out, evolves: true }.root(value).map(|()| out)
+        Writer { avro: self, out: &mut out, evolves: true, ignores_names }.root(value).map(|()| out)
     }
 
     /// Returns the value of a default, which has bytes as the characters of a text.
@@ -64,6 +64,8 @@ struct Writer<'a> {
     avro: &'a Avro,
     out: &'a mut Vec<u8>,
     evolves: bool,
+    /// A record that evolves may have another name than its type.
+    ignores_names: bool,
 }
 
 impl Writer<'_> {
@@ -103,16 +105,14 @@ impl Writer<'_> {
                 })
             }
             (Type::Union(union), _) => self.union(union.variants(), value, depth),
-            (Type::Float | Type::Double, Value::Twofold(forms)) => {
-                value.check_float().and_then(|()| self.value(of, &forms[0], depth))
+            (Type::Int | Type::Long | Type::Float | Type::Double, Value::Twofold(forms)) => {
+                value.check_unit().and_then(|()| self.value(of, &forms[0], depth))
             }
             (_, Value::Twofold(forms)) => {
                 self.value(of, &forms[usize::from(time_of(of).is_some() || matches!(of, Type::Duration(_)))], depth)
             }
             (_, Value::Variant(name, inner)) if is_named(of, name) => self.value(of, inner, depth),
-            (Type::Record(_), Value::Record(name, _))
-                if self.evolves && !is_named(of, name) && Rules::of_batch() >= Rules::Third =>
-            {
+            (Type::Record(_), Value::Record(name, _)) if self.evolves && !is_named(of, name) && !self.ignores_names => {
                 Err(value.is_no(format!(
                     "the record {} of the reader's schema. If it was renamed, add its name to the `aliases` there",
                     name_of(of)
@@ -138,15 +138,12 @@ impl Writer<'_> {
             (Type::Null, Value::Null) => Some(()),
             (Type::Boolean, Value::Bool(value)) => self.bytes(&[(*value).into()], Some(1)),
             (Type::Int | Type::Long, Value::Time(time)) if self.evolves => self.leaf(of, &Value::Int(time.count))?,
-            (Type::Float | Type::Double, Value::Int(number)) if self.evolves => {
-                self.leaf(of, &Value::Float(*number as f64))?
-            }
             (Type::String, Value::Bytes(bytes)) if self.evolves => self.bytes(bytes, None),
             (Type::Bytes, Value::Text(text)) if self.evolves => self.bytes(text.as_bytes(), None),
             (Type::Int, _) => value.int::<i32>().map(|number| self.long(number.into())),
             (Type::Long, _) => value.int().map(|number| self.long(number)),
             (Type::Float, _) => value.float32().map(|number| self.out.extend(number.to_le_bytes())),
-            (Type::Double, _) => value.float(f64::MANTISSA_DIGITS).map(|number| self.out.extend(number.to_le_bytes())),
+            (Type::Double, _) => value.float().map(|number| self.out.extend(number.to_le_bytes())),
             (Type::String, _) => value.text().and_then(|text| self.bytes(text.as_bytes(), None)),
             (Type::Bytes | Type::Fixed(_), _) => value.bytes().and_then(|bytes| self.bytes(&bytes, size_of(of))),
             (Type::Enum(symbols), Value::Text(text)) => {
@@ -171,8 +168,7 @@ impl Writer<'_> {
             (Type::Uuid(UuidSchema::String), _) => id().and_then(|id| self.bytes(id.to_string().as_bytes(), None)),
             (Type::Uuid(_), _) => id().and_then(|id| self.bytes(id.as_bytes(), size_of(of))),
             (Type::Duration(_), Value::Duration(ns @ 0..)) => {
-                let parts =
-                    [0, ns / i128::from(Time::DAY), Time::units(ns % i128::from(Time::DAY), Time::MILLISECOND)?];
+                let parts = [0, ns / i128::from(Time::DAY), ns % i128::from(Time::DAY) / i128::from(Time::MILLISECOND)];
                 parts
                     .into_iter()
                     .try_for_each(|part| u32::try_from(part).ok().map(|part| self.out.extend(part.to_le_bytes())))
@@ -183,7 +179,11 @@ impl Writer<'_> {
             _ => {
                 let Some(time) = time_of(of) else { return Ok(None) };
                 let number = if matches!(of, Type::Date | Type::TimeMillis) { &Type::Int } else { &Type::Long };
-                self.leaf(number, &Value::Int(Time::of(value, time)?.count))?
+                let time = Time::of(value, time)?;
+                if matches!(value, Value::Int(_)) && !self.evolves {
+                    time.check_unit()?;
+                }
+                self.leaf(number, &Value::Int(time.count))?
             }
         })
     }
@@ -201,7 +201,10 @@ impl Writer<'_> {
                 .chain(&field.aliases)
                 .find_map(|name| value.field(self.avro.names.real(name)));
             let written = match (found, field.custom_attributes.get(DEFAULT)) {
-                (Some(part), _) => self.value(&field.schema, part, depth),
+                (Some(part), _) => match field.custom_attributes.get(MEANING).and_then(Json::as_str) {
+                    Some(meaning) if !self.evolves => self.value(&field.schema, &counted(meaning, part), depth),
+                    _ => self.value(&field.schema, part, depth),
+                },
                 (None, Some(default)) => {
                     self.value(&field.schema, &self.avro.default_value(&field.schema, default)?, depth)
                 }
@@ -236,14 +239,18 @@ impl Writer<'_> {
                     let mut others = order[tried + 1..].iter().filter(|(_, other)| matches!(other, Type::Record(_)));
                     let fits = |other| Writer { out: &mut Vec::new(), ..*self }.value(other, value, depth).is_ok();
                     let Some((_, other)) = others.find(|(_, other)| fits(other)) else {
-                        return doubt_name(value, branch, &order);
+                        return if self.evolves { Ok(()) } else { check_name(value, branch, &order) };
                     };
                     let (one, other) = (name_of(branch), name_of(other));
                     return Err(Mismatch::new(format!(
                         "it fits both {one} and {other}. Give it a type with one of these names"
                     )));
                 }
-                Err(error) if rank(branch) > 0 => _ = first_error.get_or_insert(error),
+                Err(error) if rank(branch) > 0 => match first_error {
+                    // A fault of the type says more than a branch that does not fit.
+                    Some(_) if error.kind() == ErrorKind::Program => {}
+                    _ => first_error = Some(error),
+                },
                 outcome => return outcome,
             }
             self.out.truncate(start);
@@ -263,12 +270,13 @@ fn name_of(of: &Type) -> String {
 }
 
 /// Among several records, the name is part of the value.
-fn doubt_name(value: &Value<'_>, branch: &Type, all: &[(usize, &Type)]) -> Outcome<()> {
+fn check_name(value: &Value<'_>, branch: &Type, all: &[(usize, &Type)]) -> Outcome<()> {
     match value {
         Value::Record(name, _) if all.iter().filter(|(_, one)| matches!(one, Type::Record(_))).count() > 1 => {
-            Doubt::BRANCH_BY_FIELDS
-                .raise(format_args!("a {name} is written as {}", name_of(branch)))
-                .map_err(Mismatch::new)
+            Err(Mismatch::of_type(format!(
+                "no branch of the union is named {name}. If {} is meant, give the type that name, or add {name} to the branch's `aliases`",
+                name_of(branch)
+            )))
         }
         _ => Ok(()),
     }

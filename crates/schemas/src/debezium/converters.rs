@@ -1,7 +1,6 @@
 //! Reads keys and values as the converters of Kafka Connect write them.
 
 use base64::prelude::{BASE64_STANDARD, Engine as _};
-use millpond_connector::rules::Rules;
 use millpond_connector::source::RecordRef;
 use millpond_connector::{BoxError, json};
 use serde::Deserialize;
@@ -29,7 +28,7 @@ impl Converter {
             }
             let mut value = with_decimals(typed(schema, payload)?)?;
             // Stored keys keep their form.
-            if !registered.is_null() && !record.is_key() && Rules::of_batch() >= Rules::Third {
+            if !registered.is_null() && !record.is_key() && !record.legacy().records.debezium_has_encoded_decimals {
                 by_json_schema(registered, registered, &mut value)?;
             }
             Ok(then(&value)?)
@@ -113,6 +112,17 @@ pub(crate) fn with_meaning<'a>(name: &str, plain: Value<'a>) -> Value<'a> {
             _ => Value::Text(text),
         },
         (_, plain) => plain,
+    }
+}
+
+/// Returns durations as the numbers of a type of Debezium, which has a unit.
+#[cfg(feature = "avro")]
+pub(crate) fn counted<'a>(name: &str, value: &Value<'a>) -> Value<'a> {
+    match (MEANINGS.iter().position(|known| *known == name), value, value.duration_ns()) {
+        (_, Value::List(parts), _) => Value::List(parts.iter().map(|part| counted(name, part)).collect()),
+        (Some(0), _, Some(ns)) => Value::Int(ns.div_euclid(1000)),
+        (Some(1), _, Some(ns)) => Value::Int(ns),
+        _ => value.clone(),
     }
 }
 

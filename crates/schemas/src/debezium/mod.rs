@@ -3,20 +3,19 @@
 mod converters;
 mod moves;
 
+use std::cell::OnceCell;
 use std::marker::PhantomData;
 use std::sync::Arc;
 
-use millpond_connector::doubt::Doubts;
-use millpond_connector::rules::Rules;
 use millpond_connector::source::lookup::Lookups;
-use millpond_connector::source::{Decode, KeyedChange, RecordRef, RowEdit};
-use millpond_connector::{BoxError, Doubt, json};
+use millpond_connector::source::{Decode, KeyedChange, RecordRef, RowEdit, WrongSetting};
+use millpond_connector::{BoxError, json};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
 use self::converters::Converter;
 #[cfg(feature = "avro")]
-pub(crate) use self::converters::{MEANINGS, with_meaning};
+pub(crate) use self::converters::{MEANINGS, counted, with_meaning};
 use crate::value::{Mismatch, Outcome, Time, TimeKind, Value};
 
 /// Stands for a large value that an update has not changed.
@@ -106,11 +105,22 @@ impl<K: DeserializeOwned + Send + 'static, R: DeserializeOwned + Send + 'static>
     type Item = DebeziumChange<K, R>;
 
     fn decode(&self, record: &RecordRef<'_>) -> Result<Self::Item, BoxError> {
-        self.read(
+        let omitted = OnceCell::new();
+        let change = self.read(
             record,
             |whole, columns| K::deserialize(whole).or_else(|_| K::deserialize(columns)),
-            |row| R::deserialize(row).inspect(|_| doubt_omitted::<R>(row)),
-        )
+            |row| {
+                R::deserialize(row).inspect(|_| {
+                    omitted.get_or_init(|| record.refuses_placeholders().then(|| omitted_field::<R>(row)).flatten());
+                })
+            },
+        )?;
+        let Some(Some(column)) = omitted.get() else { return Ok(change) };
+        Err(WrongSetting(format!(
+            "column `{column}` has Debezium's placeholder for a large value that an update has left out. Read the topic with \
+             `table`, and use its `updates`. Or leave the column out of the type of the rows"
+        ))
+        .into())
     }
 
     fn lookups(&self) -> Lookups {
@@ -123,17 +133,16 @@ impl<K: DeserializeOwned + Send + 'static, R: DeserializeOwned + Send + 'static>
     }
 }
 
-/// Raises a doubt if `R` has a field for a column with the placeholder.
-fn doubt_omitted<R: DeserializeOwned>(row: &Value<'_>) {
-    let columns = row.fields().map_or(&[][..], Vec::as_slice);
-    for (at, (name, _)) in columns.iter().enumerate().filter(|(_, (_, column))| is_unavailable(column)) {
-        let mut probe = columns.to_vec();
+/// Returns a column with the placeholder for which `R` has a field.
+fn omitted_field<R: DeserializeOwned>(row: &Value<'_>) -> Option<String> {
+    let columns = row.fields()?;
+    let is_read = |at: &usize| {
+        let mut probe = columns.clone();
         // No field can take this.
-        probe[at].1 = Value::Time(Time { kind: TimeKind::Date, count: i128::MAX, unit_ns: Time::DAY });
-        if R::deserialize(&Value::Map(probe)).is_err() {
-            Doubts::here().note(Doubt::OMITTED_VALUE, 1, format_args!("column `{name}` has Debezium's placeholder"));
-        }
-    }
+        probe[*at].1 = Value::Time(Time { kind: TimeKind::Date, count: i128::MAX, unit_ns: Time::DAY });
+        R::deserialize(&Value::Map(probe)).is_err()
+    };
+    (0..columns.len()).filter(|at| is_unavailable(&columns[*at].1)).find(is_read).map(|at| columns[at].0.to_string())
 }
 
 /// Returns whether a column has the placeholder, in the form for its type.
@@ -144,7 +153,7 @@ pub fn is_unavailable(column: &Value<'_>) -> bool {
             is_unavailable(&parts[0]) || parts[0].text().as_deref() == Some(UNAVAILABLE_UUID)
         }
         Value::Map(entries) => entries.len() == 1 && entries[0].0 == UNAVAILABLE,
-        Value::Text(text) if text == UNAVAILABLE_BASE64 => Rules::of_batch() >= Rules::Third,
+        Value::Text(text) if text == UNAVAILABLE_BASE64 => true,
         // An `hstore` is JSON by default.
         Value::Text(text) => text == UNAVAILABLE || text.split('"').eq(["{", UNAVAILABLE, ":", UNAVAILABLE, "}"]),
         _ => column.bytes().as_deref() == Some(UNAVAILABLE.as_bytes()),

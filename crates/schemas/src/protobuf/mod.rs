@@ -6,7 +6,6 @@ mod read;
 mod write;
 
 use millpond_connector::BoxError;
-use millpond_connector::rules::Rules;
 use prost_reflect::prost_types::DescriptorProto;
 use prost_reflect::{DescriptorPool, FileDescriptor, MessageDescriptor};
 
@@ -56,7 +55,7 @@ impl Protobuf {
     }
 
     /// Reads the path that precedes a message: its length, and an index for each level. A single 0 is the first message.
-    fn message_at(&self, bytes: &mut &[u8]) -> Outcome<MessageDescriptor> {
+    fn message_at(&self, bytes: &mut &[u8], counts_entries: bool) -> Outcome<MessageDescriptor> {
         let levels = zigzag::read(bytes)?;
         let mut found = self.file.messages().nth(if levels == 0 { 0 } else { zigzag::read(bytes)? as usize });
         for _ in 1..levels {
@@ -65,6 +64,7 @@ impl Protobuf {
             found = found.and_then(|outer| {
                 self.counted(&outer)
                     .nth(index)
+                    .filter(|_| !counts_entries)
                     .or_else(|| outer.child_messages().nth(index).filter(|inner| !inner.is_map_entry()))
             });
         }
@@ -72,7 +72,7 @@ impl Protobuf {
     }
 
     fn counted(&self, outer: &MessageDescriptor) -> impl Iterator<Item = MessageDescriptor> {
-        let hides_entries = self.hides_entries && Rules::of_batch() >= Rules::Third;
+        let hides_entries = self.hides_entries;
         outer.child_messages().filter(move |inner| !(hides_entries && inner.is_map_entry()))
     }
 

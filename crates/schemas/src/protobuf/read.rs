@@ -1,6 +1,5 @@
 //! Reads a message.
 
-use millpond_connector::Doubt;
 use prost_reflect::{DynamicMessage, Kind, ReflectMessage, Value as Field};
 
 use super::{DATE, DECIMAL, DURATION, JSON, Protobuf, TIME_OF_DAY, TIMESTAMP, is_wrapper};
@@ -8,8 +7,14 @@ use crate::value::{Fields, Mismatch, Outcome, Time, TimeKind, Value, decimal};
 
 impl Protobuf {
     /// `path` is empty if it precedes the `body`. The fields get their names from the message of the same name in `reader`.
-    pub(crate) fn read<'a>(&self, reader: &'a Protobuf, mut path: &[u8], mut body: &[u8]) -> Outcome<Value<'a>> {
-        let written = if path.is_empty() { self.message_at(&mut body)? } else { self.message_at(&mut path)? };
+    pub(crate) fn read<'a, 'b>(
+        &self,
+        reader: &'a Protobuf,
+        mut path: &'b [u8],
+        mut body: &'b [u8],
+        counts_entries: bool,
+    ) -> Outcome<Value<'a>> {
+        let written = self.message_at(if path.is_empty() { &mut body } else { &mut path }, counts_entries)?;
         let wanted = reader.file.parent_pool().get_message_by_name(written.full_name());
         let wanted = wanted
             .ok_or_else(|| Mismatch::new(format!("the reader's schema has no message {}", written.full_name())))?;
@@ -29,13 +34,8 @@ impl Protobuf {
             fields.push((field.name().to_owned().into(), value));
         }
         if JSON.contains(&descriptor.full_name()) {
-            if Doubt::WRAPPED_JSON.is_prevented() {
-                let set = fields.into_iter().find(|(name, value)| name != "null_value" && *value != Value::Null);
-                return Ok(set.map_or(Value::Null, |(_, value)| value));
-            }
-            Doubt::WRAPPED_JSON
-                .raise(format_args!("a {} is read as its message", descriptor.name()))
-                .map_err(Mismatch::new)?;
+            let set = fields.into_iter().find(|(name, value)| name != "null_value" && *value != Value::Null);
+            return Ok(set.map_or(Value::Null, |(_, value)| value));
         }
         if is_wrapper(&descriptor) {
             return Ok(fields.swap_remove(0).1);

@@ -3,7 +3,7 @@
 use std::borrow::Cow;
 
 use chrono::{Datelike, Timelike};
-use millpond_connector::{BoxError, Doubt};
+use millpond_connector::BoxError;
 use prost_reflect::prost::Message as _;
 use prost_reflect::{Cardinality, DynamicMessage, FieldDescriptor, Kind, MessageDescriptor, Value as Field};
 
@@ -23,12 +23,9 @@ impl crate::schema::Writer for Protobuf {
 
 fn message(of: &MessageDescriptor, value: &Value<'_>) -> Outcome<DynamicMessage> {
     match (value, value.fields()) {
+        (Value::Twofold(_), _) if is_wrapper(of) && value.fields().is_none() => filled(of, &fields_of(of, value)?),
         (Value::Twofold(forms), _) => message(of, &forms[0]).or_else(|error| message(of, &forms[1]).or(Err(error))),
-        (_, fields) if JSON.contains(&of.full_name()) => {
-            let wrapped =
-                fields.filter(|_| !Doubt::WRAPPED_JSON.is_prevented()).and_then(|fields| filled(of, fields).ok());
-            wrapped.map_or_else(|| filled(of, &vec![json_field(of, value)]), Ok)
-        }
+        _ if JSON.contains(&of.full_name()) => filled(of, &vec![json_field(of, value)]),
         (_, Some(fields)) => filled(of, fields),
         (_, None) => filled(of, &fields_of(of, value)?),
     }
@@ -66,7 +63,7 @@ fn filled(of: &MessageDescriptor, fields: &Fields<'_>) -> Outcome<DynamicMessage
             if field.containing_oneof().is_some_and(|group| group.fields().any(|other| message.has_field(&other))) {
                 return Err(Mismatch::new("another field of its `oneof` has a value too"));
             }
-            message.try_set_field(&field, field_of(&field, part)?).map_err(Mismatch::new)
+            message.try_set_field(&field, field_of(&field, part)?).map_err(|_| part.is_no("its field"))
         };
         set().map_err(|error| error.within(name))?;
     }
@@ -131,8 +128,10 @@ fn field_of(field: &FieldDescriptor, value: &Value<'_>) -> Outcome<Field> {
 
 fn single(kind: &Kind, value: &Value<'_>) -> Outcome<Field> {
     if let Value::Twofold(forms) = value {
-        if matches!(kind, Kind::Float | Kind::Double) {
-            value.check_float()?;
+        match kind {
+            Kind::Message(of) => return message(of, value).map(Field::Message),
+            Kind::Bool | Kind::String | Kind::Bytes | Kind::Enum(_) => {}
+            _ => value.check_unit()?,
         }
         // The number of a member need not be that of the symbol with its name.
         let first = usize::from(kind.as_enum().is_some() && matches!(forms[0], Value::Int(_)));
@@ -146,7 +145,7 @@ fn single(kind: &Kind, value: &Value<'_>) -> Outcome<Field> {
         Kind::Uint32 | Kind::Fixed32 => value.int().map(Field::U32),
         Kind::Uint64 | Kind::Fixed64 => value.int().map(Field::U64),
         Kind::Float => value.float32().map(Field::F32),
-        Kind::Double => value.float(f64::MANTISSA_DIGITS).map(Field::F64),
+        Kind::Double => value.float().map(Field::F64),
         Kind::String => value.text().map(|text| Field::String(text.into())),
         Kind::Bytes => value.bytes().map(|bytes| Field::Bytes(bytes.into_owned().into())),
         Kind::Enum(symbols) => {

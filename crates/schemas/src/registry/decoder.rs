@@ -123,15 +123,20 @@ impl<T> SchemaDecoder<T> {
         match (writer, &self.reader) {
             (Parsed::Json(schema), _) => then(Decoded::Json(body, schema)),
             #[cfg(feature = "avro")]
-            (Parsed::Avro(writer), Some(Parsed::Avro(reader))) => {
-                then(Decoded::Value(reader.read(&reader.evolve(&writer.read(body)?)?)?))
-            }
+            (Parsed::Avro(writer), Some(Parsed::Avro(reader))) => then(Decoded::Value(
+                reader.read(&reader.evolve(&writer.read(body)?, record.legacy().records.avro_ignores_names)?)?,
+            )),
             #[cfg(feature = "avro")]
             (Parsed::Avro(writer), _) => then(Decoded::Value(writer.read(body)?)),
             #[cfg(feature = "protobuf")]
             (Parsed::Protobuf(writer), reader) => {
                 let reader = if let Some(Parsed::Protobuf(reader)) = reader { reader } else { writer };
-                then(Decoded::Value(writer.read(reader, _path, body)?))
+                then(Decoded::Value(writer.read(
+                    reader,
+                    _path,
+                    body,
+                    record.legacy().records.protobuf_counts_entries,
+                )?))
             }
         }
     }

@@ -9,7 +9,7 @@ use serde::Serialize;
 
 use super::{SchemaRegistry, lacks_feature, unusable};
 use crate::schema::{self, Schema, Writer};
-use crate::value::Value;
+use crate::value::{Mismatch, Value};
 
 /// A zero, and the id.
 const PREFIX_BYTES: usize = 5;
@@ -125,7 +125,9 @@ impl SchemaFormat {
 }
 
 fn does_not_fit(why: impl Into<BoxError>) -> Error {
-    Error::new(ErrorKind::Program, "a record does not fit the schema of its sink").with_source(why)
+    let why = why.into();
+    let kind = why.downcast_ref::<Mismatch>().map_or(ErrorKind::Program, Mismatch::kind);
+    Error::new(kind, "a record does not fit the schema of its sink").with_source(why)
 }
 
 impl<T: Serialize> Format<T> for SchemaFormat {

@@ -2,8 +2,6 @@
 
 use super::{Mismatch, Outcome, Time, TimeKind, Value, deeper};
 use crate::datum::{Datum, Reader, Token, Writer};
-use crate::doubt::{Doubt, Doubts};
-use crate::rules::Rules;
 
 /// The key under which `millpond._typed` finds the name of a record.
 const NAME: &str = "\0";
@@ -16,7 +14,7 @@ pub fn datum(value: &Value<'_>, with_names: bool) -> Datum {
     let mut to = Output { writer: Writer::default(), with_names, form: 0, is_twofold: false };
     write(value, &mut to);
     let plain = to.writer.finish();
-    if !to.is_twofold || Rules::of_batch() < Rules::Third {
+    if !to.is_twofold {
         return plain;
     }
     to.writer.token(Token::Record(TWOFOLD));
@@ -26,21 +24,8 @@ pub fn datum(value: &Value<'_>, with_names: bool) -> Datum {
     to.writer.finish()
 }
 
-/// Raises a doubt if the datum of a value would lack the last digits of a time. Of a record, only `fields` count, if there are any.
-pub fn doubt_times(value: &Value<'_>, fields: Option<&[String]>) {
-    match value.plain() {
-        Value::Time(time) if time.unit_ns == 1 && time.count % i128::from(Time::MICROSECOND) != 0 => {
-            Doubts::here().note(Doubt::CUT_TIME, 1, "a time is finer than the microseconds that Python has");
-        }
-        Value::List(parts) => parts.iter().for_each(|part| doubt_times(part, None)),
-        Value::Variant(_, inner) => doubt_times(inner, fields),
-        Value::Map(parts) | Value::Record(_, parts) => {
-            let is_read = |name: &str| fields.is_none_or(|fields| fields.iter().any(|field| field == name));
-            parts.iter().filter(|(name, _)| is_read(name)).for_each(|(_, part)| doubt_times(part, None));
-        }
-        _ => {}
-    }
-}
+#[doc(hidden)]
+pub fn doubt_times(_: &Value<'_>, _: Option<&[String]>) {}
 
 struct Output {
     writer: Writer,
@@ -150,7 +135,7 @@ pub fn value<'a>(from: &mut Reader<'a>, depth: usize) -> Outcome<Value<'a>> {
                 ("int", Value::Text(digits)) => digits.parse().map_or(Value::Text(digits), Value::Int),
                 ("decimal", Value::Text(digits)) => Value::Decimal(digits.into()),
                 ("datetime" | "date" | "time" | "uuid", Value::Text(text)) => Value::Formatted(text),
-                ("timedelta", Value::Int(us)) if Rules::of_batch() >= Rules::Third => Value::Int(us).lasting(us * 1000),
+                ("timedelta", Value::Int(us)) => Value::Int(us).lasting(us * 1000),
                 (_, plain) => plain,
             },
         },

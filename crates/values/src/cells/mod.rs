@@ -6,10 +6,10 @@ mod read;
 mod time;
 mod tree;
 
-use crate::Doubt;
 use std::borrow::Cow;
 use std::fmt;
 
+use crate::remedy::Term;
 pub use crate::walk::{Mismatch, Outcome};
 pub use time::{Time, TimeKind};
 pub use tree::Skipped;
@@ -72,14 +72,15 @@ impl<'a> Value<'a> {
         }
     }
 
-    /// Raises a doubt if a float is about to get the number that stands for a duration.
-    pub fn check_float(&self) -> Outcome<()> {
-        let is_duration = self.duration_ns().and(self.plain().int::<i128>()).is_some();
-        if is_duration {
-            Doubt::DURATION_AS_NUMBER.raise("a float gets microseconds").map_err(Mismatch::new)
-        } else {
-            Ok(())
+    /// Fails for a duration, because a field for numbers does not say which unit its readers expect.
+    pub fn check_unit(&self) -> Outcome<()> {
+        if self.duration_ns().and(self.plain().int::<i128>()).is_none() {
+            return Ok(());
         }
+        let example = Term("as_secs_f64()", "total_seconds()");
+        Err(Mismatch::of_type(format!(
+            "a duration does not fit a number, which has no unit. Convert it in a map, for example with {example}"
+        )))
     }
 
     /// Returns the text of a value that JSON has as a string.
@@ -105,18 +106,22 @@ impl<'a> Value<'a> {
         if let Value::Int(number) = self { N::try_from(*number).ok() } else { None }
     }
 
-    /// Returns a float, or an integer that a float with this many bits of mantissa keeps.
-    pub fn float(&self, bits: u32) -> Option<f64> {
+    /// Returns the float that is nearest to a number.
+    pub fn float(&self) -> Option<f64> {
         match *self {
             Value::Float(number) => Some(number),
-            Value::Int(number) => (number.unsigned_abs() <= 1 << bits).then_some(number as f64),
+            Value::Float32(number) => Some(number.into()),
+            Value::Int(number) => Some(number as f64),
             _ => None,
         }
     }
 
     /// Rounds like any conversion to `f32`, but does not make a number infinite.
     pub fn float32(&self) -> Option<f32> {
-        let wide = self.float(f32::MANTISSA_DIGITS)?;
+        if let Value::Int(number) = self {
+            return Some(*number as f32);
+        }
+        let wide = self.float()?;
         Some(wide as f32).filter(|narrow| narrow.is_finite() == wide.is_finite())
     }
 

@@ -7,7 +7,6 @@ use serde::de::{DeserializeSeed, Deserializer, IntoDeserializer, MapAccess, Visi
 use serde::forward_to_deserialize_any;
 
 use super::{Mismatch, Outcome, Time, Value};
-use crate::texts::{check_digits, check_rounding, is_too_fine};
 
 macro_rules! forward {
     ($to:ident: $($method:ident)*) => {$(
@@ -35,20 +34,6 @@ impl Value<'_> {
             _ => self,
         }
     }
-
-    #[inline]
-    fn visit_float<'de, V: Visitor<'de>>(&self, bits: u32, visitor: V) -> Outcome<V::Value> {
-        match self {
-            Value::Decimal(digits) => {
-                check_digits(digits, bits).map_err(Mismatch::new)?;
-                visitor.visit_f64(digits.parse().map_err(Mismatch::new)?)
-            }
-            Value::Int(number) => {
-                check_rounding(Some(*number), bits).map_err(Mismatch::new).and_then(|()| visit_int(*number, visitor))
-            }
-            _ => self.deserialize_any(visitor),
-        }
-    }
 }
 
 impl<'de> Deserializer<'de> for &Value<'_> {
@@ -60,20 +45,25 @@ impl<'de> Deserializer<'de> for &Value<'_> {
             Value::Null => visitor.visit_unit(),
             Value::Bool(value) => visitor.visit_bool(*value),
             Value::Int(number) => visit_int(*number, visitor),
-            Value::Float(number) => visitor.visit_f64(*number), Value::Float32(number) => visitor.visit_f32(*number), Value::Twofold(forms) => forms[0].deserialize_any(visitor),
-Value::Duration(ns) => Value::List([ns.div_euclid(Time::SECOND.into()), ns.rem_euclid(Time::SECOND.into())].map(Value::Int).into()).deserialize_any(visitor),
+            Value::Float(number) => visitor.visit_f64(*number),
+            Value::Float32(number) => visitor.visit_f32(*number),
+            Value::Twofold(forms) => forms[0].deserialize_any(visitor),
+            Value::Duration(ns) => {
+                let parts = [ns.div_euclid(Time::SECOND.into()), ns.rem_euclid(Time::SECOND.into())];
+                Value::List(parts.map(Value::Int).into()).deserialize_any(visitor)
+            }
             Value::Text(text) | Value::Formatted(text) => visitor.visit_str(text),
             // `Vec<u8>` and `serde_json::Value` take no bytes.
             Value::Bytes(bytes) => SeqDeserializer::new(bytes.iter().copied()).deserialize_any(visitor),
-            Value::Decimal(digits) if is_too_fine(digits, &visitor) => {
-                Err(self.is_no("the 28 digits of a `Decimal`. Use a wider type or a `String`, outside of flattened fields and untagged enums"))
-            }
             Value::Decimal(_) | Value::Uuid(_) | Value::Time(_) => {
                 visitor.visit_str(&self.text().ok_or_else(|| self.is_no("the calendar. Read it as an integer"))?)
             }
             Value::List(parts) => SeqDeserializer::new(parts.iter()).deserialize_any(visitor),
-            Value::Map(fields) | Value::Record(_, fields) => visitor.visit_map(Entries(fields)),
-            Value::Variant(name, value) => visitor.visit_map(Entries(&[((*name).into(), (**value).clone())])),
+            Value::Map(entries) => visitor.visit_map(Entries { entries, are_fields: false }),
+            Value::Record(_, fields) => visitor.visit_map(Entries::of_fields(fields)),
+            Value::Variant(name, value) => {
+                visitor.visit_map(Entries::of_fields(&[((*name).into(), (**value).clone())]))
+            }
         }
     }
 
@@ -86,12 +76,11 @@ Value::Duration(ns) => Value::List([ns.div_euclid(Time::SECOND.into()), ns.rem_e
         }
     }
 
-    fn deserialize_f32<V: Visitor<'de>>(self, visitor: V) -> Outcome<V::Value> {
-        self.visit_float(f32::MANTISSA_DIGITS, visitor)
-    }
-
     fn deserialize_f64<V: Visitor<'de>>(self, visitor: V) -> Outcome<V::Value> {
-        self.visit_float(f64::MANTISSA_DIGITS, visitor)
+        match self {
+            Value::Decimal(digits) => visitor.visit_f64(digits.parse().map_err(Mismatch::new)?),
+            _ => self.deserialize_any(visitor),
+        }
     }
 
     fn deserialize_map<V: Visitor<'de>>(self, visitor: V) -> Outcome<V::Value> {
@@ -104,7 +93,10 @@ Value::Duration(ns) => Value::List([ns.div_euclid(Time::SECOND.into()), ns.rem_e
 
     #[inline]
     fn deserialize_struct<V: Visitor<'de>>(self, _: &str, fields: &[&str], visitor: V) -> Outcome<V::Value> {
-        self.with_parts(fields == ["secs", "nanos"]).deserialize_any(visitor)
+        match self.with_parts(fields == ["secs", "nanos"]) {
+            Value::Map(fields) => visitor.visit_map(Entries::of_fields(fields)),
+            other => other.deserialize_any(visitor),
+        }
     }
 
     #[inline]
@@ -137,11 +129,12 @@ Value::Duration(ns) => Value::List([ns.div_euclid(Time::SECOND.into()), ns.rem_e
             Value::Map(entries) if entries.len() == 1 => entries[0].clone(),
             _ => return Err(self.is_no("an enum. For a union of other types than records, use #[serde(untagged)]")),
         };
-        visitor.visit_enum(MapAccessDeserializer::new(Entries(&[entry])))
+        visitor.visit_enum(MapAccessDeserializer::new(Entries::of_fields(&[entry])))
     }
 
     forward!(deserialize_i64: deserialize_i8 deserialize_i16 deserialize_i32 deserialize_i128);
     forward!(deserialize_i64: deserialize_u8 deserialize_u16 deserialize_u32 deserialize_u64 deserialize_u128);
+    forward!(deserialize_f64: deserialize_f32);
     forward!(deserialize_map: deserialize_seq);
     forward!(deserialize_bytes: deserialize_byte_buf deserialize_str deserialize_string);
     forward_to_deserialize_any!(bool char unit_struct tuple_struct identifier);
@@ -155,21 +148,31 @@ impl IntoDeserializer<'_, Mismatch> for &Value<'_> {
     }
 }
 
-struct Entries<'v, 'a>(&'v [(Cow<'a, str>, Value<'a>)]);
+struct Entries<'v, 'a> {
+    entries: &'v [(Cow<'a, str>, Value<'a>)],
+    /// An error names a field, but not the key of a map, which is data.
+    are_fields: bool,
+}
+
+impl<'v, 'a> Entries<'v, 'a> {
+    fn of_fields(entries: &'v [(Cow<'a, str>, Value<'a>)]) -> Self {
+        Entries { entries, are_fields: true }
+    }
+}
 
 impl<'de> MapAccess<'de> for Entries<'_, '_> {
     type Error = Mismatch;
 
     #[inline]
     fn next_key_seed<K: DeserializeSeed<'de>>(&mut self, seed: K) -> Outcome<Option<K::Value>> {
-        self.0.first().map(|(name, _)| seed.deserialize(Name(name))).transpose()
+        self.entries.first().map(|(name, _)| seed.deserialize(Name(name))).transpose()
     }
 
     #[inline]
     fn next_value_seed<V: DeserializeSeed<'de>>(&mut self, seed: V) -> Outcome<V::Value> {
         let (name, value) =
-            self.0.split_off_first().ok_or_else(|| Mismatch::new("a value was read without its key"))?;
-        seed.deserialize(value).map_err(|error| error.within(name))
+            self.entries.split_off_first().ok_or_else(|| Mismatch::new("a value was read without its key"))?;
+        seed.deserialize(value).map_err(|error| if self.are_fields { error.within(name) } else { error })
     }
 }
 

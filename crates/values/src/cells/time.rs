@@ -3,8 +3,9 @@
 use chrono::{DateTime, NaiveDate, NaiveDateTime, NaiveTime};
 
 use super::{Mismatch, Outcome, Value};
-use crate::Doubt;
-use crate::texts::LIKE_SECONDS;
+
+/// The years 2001 to 2096.
+const RECENT_NS: std::ops::Range<i128> = 1_000_000_000_000_000_000..4_000_000_000_000_000_000;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum TimeKind {
@@ -61,28 +62,36 @@ impl Time {
         })
     }
 
-    /// Returns the whole units in some nanoseconds. A rest is a doubt.
-    pub fn units(ns: i128, unit_ns: i64) -> Outcome<i128> {
-        if ns % i128::from(unit_ns) != 0 {
-            Doubt::CUT_TIME.raise("a time is finer than the unit of its field").map_err(Mismatch::new)?;
+    /// Fails for a timestamp whose count is a recent time only in another unit. In its own, it is early in 1970, or after the year 33000.
+    pub fn check_unit(&self) -> Outcome<()> {
+        let unit_ns = [Time::SECOND, Time::MILLISECOND, Time::MICROSECOND, 1]
+            .into_iter()
+            .find(|unit_ns| RECENT_NS.contains(&self.count.saturating_mul((*unit_ns).into())));
+        if unit_ns.is_none_or(|unit_ns| unit_ns == self.unit_ns)
+            || !matches!(self.kind, TimeKind::Local | TimeKind::Instant)
+        {
+            return Ok(());
         }
-        Ok(ns.div_euclid(unit_ns.into()))
+        let unit = match self.unit_ns {
+            1 => "nanoseconds",
+            Time::MICROSECOND => "microseconds",
+            _ => "milliseconds",
+        };
+        Err(Mismatch::of_type(format!(
+            "the timestamp counts {unit} since 1970, and gets a number that seems to have another unit. Convert it to {unit} or \
+             to a time in a map"
+        )))
     }
 
-    /// Takes an integer as a number of units.
+    /// Takes an integer as a number of units. Cuts off what is finer than the unit.
     pub fn of(value: &Value<'_>, (kind, unit_ns): (TimeKind, i64)) -> Outcome<Time> {
         if let Some(ns) = value.duration_ns() {
             if kind != TimeKind::OfDay || !(0..Time::DAY.into()).contains(&ns) {
                 return Err(Value::Duration(ns).is_no("a date or a time"));
             }
-            return Ok(Time { kind, count: Time::units(ns, unit_ns)?, unit_ns });
+            return Ok(Time { kind, count: ns.div_euclid(unit_ns.into()), unit_ns });
         }
         if let Some(count) = value.int::<i128>() {
-            let ms = count.saturating_mul(unit_ns.into()) / i128::from(Time::MILLISECOND);
-            let is_early = |number: i128| i64::try_from(number).is_ok_and(|number| LIKE_SECONDS.contains(&number));
-            if matches!(kind, TimeKind::Local | TimeKind::Instant) && unit_ns > 1 && (is_early(count) || is_early(ms)) {
-                Doubt::SECONDS_AS_TIMESTAMP.raise("a number becomes a time in 1970").map_err(Mismatch::new)?;
-            }
             return Ok(Time { kind, count, unit_ns });
         }
         let text = value.text().unwrap_or_default();
@@ -100,7 +109,7 @@ impl Time {
         let time =
             time.ok().filter(|_| !crate::texts::has_short_year(&text)).ok_or_else(|| value.is_no(wanted))?.and_utc();
         let ns = i128::from(time.timestamp()) * i128::from(Time::SECOND) + i128::from(time.timestamp_subsec_nanos());
-        Ok(Time { kind, count: Time::units(ns, unit_ns)?, unit_ns })
+        Ok(Time { kind, count: ns.div_euclid(unit_ns.into()), unit_ns })
     }
 }
 
@@ -112,5 +121,15 @@ mod tests {
     fn a_year_needs_four_digits() {
         let is_date = |text: &str| Time::of(&Value::Text(text.into()), (TimeKind::Date, Time::SECOND)).is_ok();
         assert_eq!(["31-12-25", "0031-12-25", "-0001-01-01"].map(is_date), [false, true, true]);
+    }
+
+    #[test]
+    fn a_recent_time_in_another_unit_is_no_timestamp() {
+        let fits = |count, unit_ns| Time { kind: TimeKind::Instant, count, unit_ns }.check_unit().is_ok();
+        let now = [1, 1_000, 1_000_000, 1_000_000_000].map(|factor| 1_800_000_000 * factor);
+        assert_eq!(now.map(|count| fits(count, Time::MILLISECOND)), [false, true, false, false]);
+        assert_eq!(now.map(|count| fits(count, Time::MICROSECOND)), [false, false, true, false]);
+        assert_eq!(now.map(|count| fits(count, 1)), [false, false, false, true]);
+        assert_eq!([0, 7, -now[0], i64::MAX.into()].map(|count| fits(count, Time::MILLISECOND)), [true; 4]);
     }
 }

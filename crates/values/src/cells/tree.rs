@@ -5,7 +5,6 @@ use std::any::type_name;
 use serde::Serialize;
 
 use super::{Outcome, Time, Value, deeper};
-use crate::rules::Rules;
 use crate::walk::{About, Group, Kind, Label, Scalar, Visit, names, walk};
 
 type Made = Outcome<Value<'static>>;
@@ -61,12 +60,6 @@ impl<'f> Level<'f> {
         Ok(())
     }
 
-    fn note_change(&self, is_changed: bool) {
-        if is_changed && self.skipped.is_some() {
-            Rules::Second.cannot_keep("declared columns now keep the variants of enums, and sort hash sets");
-        }
-    }
-
     fn finish(self, group: Group, about: About) -> Made {
         let for_columns = self.skipped.is_some();
         let ns = |[secs, nanos]: [&Value<'_>; 2]| {
@@ -81,7 +74,7 @@ impl<'f> Level<'f> {
         };
         let value = match (group, self.value) {
             (Group::Content, Value::List(mut parts)) => parts.remove(0),
-            // The next release has to replay the same order, so the key has no `Debug` in it.
+            // Every build has to replay the same order, so the key has no `Debug` in it.
             (Group::Set { is_hashed: true }, Value::List(mut parts)) => {
                 parts.sort_by_cached_key(order);
                 Value::List(parts)
@@ -114,7 +107,6 @@ impl<'f> Level<'f> {
 impl Visit for Level<'_> {
     #[inline]
     fn scalar(&mut self, scalar: Scalar<'_>, about: About) -> Outcome<()> {
-        self.note_change(matches!(about.kind, Kind::Variant(_)));
         self.value = match (scalar, about.kind) {
             (_, Kind::Unit(name)) if self.skipped.is_none() => Value::Record(name, Vec::new()),
             (Scalar::Text(_), Kind::Variant(name)) => Value::Text(name.into()),
@@ -137,7 +129,6 @@ impl Visit for Level<'_> {
     }
 
     fn open(&mut self, group: Group, about: About) -> Outcome<()> {
-        self.note_change(matches!(about.kind, Kind::Variant(_)) || group == Group::Set { is_hashed: true });
         // JSON in a column is as deep as its record.
         self.depth = if self.skipped.is_some() { 0 } else { deeper(self.depth)? };
         self.value =

@@ -8,7 +8,6 @@ mod choice;
 mod decimals;
 mod document;
 mod evolve;
-mod ignored;
 mod read;
 #[cfg(test)]
 mod round_trips;
@@ -30,7 +29,6 @@ pub use crate::walk::names::is_unordered;
 pub use document::{Document, named_field};
 pub(crate) use document::{MOST_UNITS, named_elements};
 pub use evolve::Conversion;
-pub use ignored::IgnoredFields;
 pub use shaped::Shaped;
 pub use structure::{Body, Fields, Leaf, Special, Structure, Type};
 pub use tokens::{DEPTH_LIMIT, MARK, Scalar};

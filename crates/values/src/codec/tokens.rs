@@ -1,6 +1,5 @@
 //! The part of CBOR that the second codec uses. See "Values with names" in docs/formats-state.md.
 
-use std::cell::RefCell;
 use std::convert::Infallible;
 use std::fmt;
 
@@ -171,25 +170,12 @@ impl enc::Write for Output<'_> {
 #[derive(Debug, Default)]
 pub(super) struct Failure(Option<Box<(String, String)>>);
 
-pub(super) const NO_TEXT: &str = "it is not the text that the type expects";
-
-thread_local! {
-    static COMPLAINTS: RefCell<Option<Vec<String>>> = const { RefCell::new(None) };
-}
-
-/// Returns the message of each failure during `work`, also of those that an untagged enum hides. A panic counts as one.
-pub(super) fn complaints(work: impl FnOnce()) -> Vec<String> {
-    COMPLAINTS.set(Some(Vec::new()));
-    let panic = crate::guard::caught(work).is_err().then(String::new);
-    COMPLAINTS.take().into_iter().flatten().chain(panic).collect()
-}
+const NO_TEXT: &str = "it is not the text that the type expects";
 
 impl Failure {
     #[cold]
     pub(super) fn new(what: impl fmt::Display) -> Self {
-        let what = what.to_string();
-        COMPLAINTS.with_borrow_mut(|all| all.iter_mut().for_each(|all| all.push(what.clone())));
-        Failure(Some(Box::new((String::new(), what))))
+        Failure(Some(Box::new((String::new(), what.to_string()))))
     }
 
     pub(super) fn too_deep() -> Self {
@@ -226,6 +212,6 @@ impl serde::ser::Error for Failure {
 
 impl serde::de::Error for Failure {
     fn custom<T: fmt::Display>(what: T) -> Self {
-        Failure::new(what)
+        Failure::new(crate::reasons::without_values(&what.to_string()))
     }
 }

@@ -5,10 +5,9 @@ use std::cell::RefCell;
 use serde::Deserializer;
 use serde_json::Error;
 
-use super::numbers::{Number, report_doubles};
+use super::numbers::Number;
 use super::read::{Pass, read};
 use super::watch::{Failure, Watched};
-use crate::rules::Rules;
 
 /// The JSON documents that one pass over a record parses.
 pub struct Documents<'a> {
@@ -22,6 +21,13 @@ impl Documents<'_> {
         let mut value = None;
         passes(&mut |documents| record(documents).map(|read| value = Some(read))).map_err(Failure)?;
         Ok(value.expect("the last pass has succeeded"))
+    }
+
+    /// Calls `record` once. A long number reaches its field as a double.
+    pub fn read_with_doubles<T>(
+        record: impl FnOnce(&Documents<'_>) -> Result<T, Failure<Error>>,
+    ) -> Result<T, Failure<Error>> {
+        record(&Documents { pass: &Pass::default(), texts: RefCell::default() })
     }
 
     /// Wraps the parser of the next document.
@@ -60,10 +66,6 @@ fn passes(record: &mut dyn FnMut(&Documents<'_>) -> Result<(), Failure<Error>>) 
             seen = documents.texts.take();
             outcome.map_err(Failure::into_inner)
         });
-        if Rules::of_batch() < Rules::Second {
-            report_doubles(&seen);
-            return outcome;
-        }
         if seen.len() <= known.len() || !Number::all_in(&seen).any(is_long) {
             return outcome;
         }

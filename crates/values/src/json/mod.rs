@@ -3,14 +3,13 @@
 
 mod documents;
 mod numbers;
+mod path;
 mod read;
 mod watch;
 mod write;
 
 #[doc(hidden)]
 pub use numbers::declare_exact_doubles;
-#[doc(hidden)]
-pub use numbers::report_doubles;
 pub use read::from_slice;
 pub use write::to_vec;
 #[doc(hidden)]

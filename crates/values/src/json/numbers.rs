@@ -1,9 +1,5 @@
 //! Numbers as they are written in JSON text.
 
-use std::sync::atomic::{AtomicBool, Ordering};
-
-use crate::rules::Rules;
-
 /// A double keeps any number with this many significant digits.
 const SAFE_DIGITS: usize = 15;
 /// This many significant digits identify any double.
@@ -94,39 +90,7 @@ impl<'a> Number<'a> {
         let (digits, power) = self.significant();
         power >= -DECIMAL_PLACES && digits.parse::<u128>().is_ok_and(|digits| digits < 1 << 96)
     }
-
-    /// Returns whether `serde_json` may read another value without its feature `float_roundtrip`. It then multiplies
-    /// the digits by a power of ten, which is right only if both are exact doubles, and it rounds twice for an `f32`.
-    fn needs_exact_parser(self) -> bool {
-        if self.fits_64_bits() || !self.double().is_finite() {
-            return false;
-        }
-        let (digits, power) = self.written();
-        digits.len() > SAFE_DIGITS || power.abs() > 22 || self.0.parse() != Ok(self.double() as f32)
-    }
 }
 
-static WERE_DOUBLES_EXACT: AtomicBool = AtomicBool::new(false);
-
-/// Declares that all earlier builds of this program had `float_roundtrip`, as the Python package did. A double then excuses
-/// no difference in a replay.
-///
-/// ```
-/// millpond_connector::json::declare_exact_doubles();
-/// ```
-pub fn declare_exact_doubles() {
-    WERE_DOUBLES_EXACT.store(true, Ordering::Relaxed);
-}
-
-/// Reports if the bytes contain a number that [`Rules::First`] may have read as another double. They need not be JSON,
-/// because the feature also changes what the program's own calls of `serde_json` make of any part of them.
 #[doc(hidden)]
-pub fn report_doubles(bytes: &[u8]) {
-    if WERE_DOUBLES_EXACT.load(Ordering::Relaxed) {
-        return;
-    }
-    let words = bytes.split(|byte| !byte.is_ascii_alphanumeric() && !b"+-.".contains(byte));
-    if words.filter_map(|word| str::from_utf8(word).ok()).any(|word| Number(word).needs_exact_parser()) {
-        Rules::First.cannot_keep("JSON numbers are now read to their last digit");
-    }
-}
+pub fn declare_exact_doubles() {}

@@ -10,10 +10,9 @@ use std::collections::HashMap;
 use serde::de::{DeserializeOwned, Error as _, Expected};
 use serde_json::{Error, Result};
 
-use super::numbers::{Number, report_doubles};
+use super::numbers::Number;
 use super::watch::{Failure, Watched};
 use crate::error::BoxError;
-use crate::rules::Rules;
 
 /// Maximum of a record's length times the number of its long numbers that serde buffers. Each of them costs a pass.
 const PROBE_LIMIT_BYTES: usize = 64 << 20;
@@ -41,7 +40,7 @@ thread_local! {
 /// The text is not a `T`, or a field other than `f32` or `f64` would lose digits.
 pub fn from_slice<T: DeserializeOwned>(json: &[u8]) -> std::result::Result<T, BoxError> {
     let mut value = None;
-    read(json, |number| number.is_long(), &mut |pass| {
+    read_document(json, &mut |pass| {
         // One check of the whole text is faster than one of each name and value. A field that is ignored may have any bytes.
         value = Some(match std::str::from_utf8(json) {
             Ok(text) => whole(serde_json::Deserializer::from_str(text), pass)?,
@@ -50,6 +49,17 @@ pub fn from_slice<T: DeserializeOwned>(json: &[u8]) -> std::result::Result<T, Bo
         Ok(())
     })?;
     Ok(value.expect("the last pass has succeeded"))
+}
+
+/// Like [`read`]. The error names the field that has refused its value.
+fn read_document(json: &[u8], run: &mut dyn FnMut(&Pass<'_>) -> Result<()>) -> std::result::Result<(), BoxError> {
+    let mut fields = Vec::new();
+    let outcome =
+        read(json, |number| number.is_long(), &mut |pass| run(pass).inspect_err(|_| fields = pass.failed.take()));
+    outcome.map_err(|error| match super::path::of(&error, json, &fields) {
+        Some(path) => format!("{error}, in field `{path}`").into(),
+        None => error.into(),
+    })
 }
 
 fn whole<'a, T: DeserializeOwned>(
@@ -67,10 +77,6 @@ pub(super) fn read(
 ) -> Result<()> {
     let first = Pass::default();
     let outcome = run(&first);
-    if Rules::of_batch() < Rules::Second {
-        report_doubles(json);
-        return outcome;
-    }
     if !first.saw_double.get() || !Number::all_in(json).any(is_long) {
         return outcome;
     }
@@ -178,7 +184,7 @@ impl Field {
                  enable the feature `arbitrary_precision` of serde_json"
             }
         };
-        Err(format!("the number {:.80} would lose digits {advice}", number.0))
+        Err(format!("a number would lose digits {advice}"))
     }
 }
 
@@ -199,6 +205,8 @@ pub(super) struct Pass<'a> {
     /// The count lacks the numbers in a `RawValue`.
     has_gap: Cell<bool>,
     saw_double: Cell<bool>,
+    /// The fields of the structs that could not be read.
+    pub(super) failed: RefCell<Vec<&'static str>>,
 }
 
 impl<'a> Pass<'a> {
@@ -230,10 +238,7 @@ impl<'a> Pass<'a> {
         self.count.set(at + 1);
         let is_float = matches!(target, "f32" | "f64" | "core::option::Option<f32>" | "core::option::Option<f64>");
         if self.has_gap.get() && same.any(|(_, (other, _))| other.is_long() || number.is_long()) {
-            return Err(format!(
-                "the number {:.80} could lose digits after a `RawValue`. Send it as a string",
-                number.0
-            ));
+            return Err("a number could lose digits after a `RawValue`. Send it as a string".into());
         }
         let found = field.get().unwrap_or_else(|| if is_float { Field::Float } else { Field::of(expected) });
         field.set(Some(found));

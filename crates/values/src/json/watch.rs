@@ -87,7 +87,18 @@ impl<'de, D: Deserializer<'de>> Deserializer<'de> for Watched<'_, D> {
     forward! { Watched =>
         deserialize_any() deserialize_option() deserialize_seq() deserialize_map() deserialize_bytes()
         deserialize_byte_buf() deserialize_tuple(len: usize) deserialize_tuple_struct(name: &'static str, len: usize)
-        deserialize_struct(name: &'static str, fields: Names) deserialize_enum(name: &'static str, variants: Names)
+        deserialize_enum(name: &'static str, variants: Names)
+    }
+
+    #[inline]
+    fn deserialize_struct<V: Visitor<'de>>(
+        self,
+        name: &'static str,
+        fields: Names,
+        visitor: V,
+    ) -> Result<V::Value, Self::Error> {
+        let outcome = self.0.deserialize_struct(name, fields, Watched(visitor, self.1));
+        outcome.inspect_err(|_| self.1.failed.borrow_mut().extend(fields)).map_err(Failure)
     }
 
     #[inline]

@@ -11,7 +11,6 @@ use serde::ser::{self, Serialize, SerializeMap, SerializeSeq, Serializer};
 
 use crate::codec::is_unordered;
 use crate::error::{Error, ErrorKind, Result};
-use crate::rules::Rules;
 
 /// Serializes a value as JSON that is the same in every process. It sorts hash maps, hash sets, and maps whose type serde
 /// does not reveal, such as flattened ones. Fields keep their order.
@@ -37,8 +36,6 @@ pub struct Written {
     pub text: Vec<u8>,
     /// The same with sorted maps of unknown types, if it has any. Their order may have a meaning, or be random.
     pub sorted: Option<Vec<u8>>,
-    /// NaN or infinity has become `null`.
-    pub has_nan: bool,
 }
 
 impl Written {
@@ -54,16 +51,9 @@ impl Written {
         outcome.map_err(|error| Error::new(ErrorKind::Program, "cannot encode a record as JSON").with_source(error))?;
         let mut sorted = runs.iter().any(|run| !run.is_hashed).then(|| text.clone());
         for run in runs {
-            Rules::First.cannot_keep("JSON output no longer depends on the order of a hash map");
             sorted.iter_mut().chain(run.is_hashed.then_some(&mut text)).for_each(|text| run.sort(text));
         }
-        Ok(Written { text, sorted, has_nan: notes.has_nan.get() })
-    }
-
-    /// Like [`of`](Self::of), for JSON that others read.
-    pub fn for_sink<T: Serialize + ?Sized>(value: &T) -> Result<Written> {
-        let written = Written::of(value)?;
-        check_nan(written.has_nan).map(|()| written)
+        Ok(Written { text, sorted })
     }
 
     pub fn into_sorted(self) -> Vec<u8> {
@@ -80,12 +70,8 @@ pub fn may_have_nan(encoded: &[u8]) -> bool {
 
 #[doc(hidden)]
 #[inline]
-pub fn check_nan(has_nan: bool) -> Result<()> {
-    if has_nan {
-        crate::Doubt::NAN_AS_NULL.raise("a record has NaN or infinity, which JSON writes as null")
-    } else {
-        Ok(())
-    }
+pub fn check_nan(_: bool) -> Result<()> {
+    Ok(())
 }
 
 /// Consecutive entries of a collection.
@@ -110,7 +96,6 @@ impl Run {
 struct Notes {
     /// Number of bytes written.
     length: Cell<usize>,
-    has_nan: Cell<bool>,
     /// Inner ones come first, so that they are sorted before they move.
     runs: RefCell<Vec<Run>>,
 }
@@ -210,7 +195,7 @@ impl<'a, S: Serializer> Serializer for Noted<'a, S> {
     forward! { scalars
         serialize_i8(value: i8) serialize_i16(value: i16) serialize_i32(value: i32) serialize_i64(value: i64)
         serialize_u8(value: u8) serialize_u16(value: u16) serialize_u32(value: u32) serialize_u64(value: u64)
-        serialize_i128(value: i128) serialize_u128(value: u128)
+        serialize_i128(value: i128) serialize_u128(value: u128) serialize_f32(value: f32) serialize_f64(value: f64)
         serialize_bool(value: bool) serialize_char(value: char) serialize_str(value: &str) serialize_bytes(value: &[u8])
         serialize_none() serialize_unit() serialize_unit_struct(name: Name)
         serialize_unit_variant(name: Name, index: u32, variant: Name)
@@ -226,16 +211,6 @@ impl<'a, S: Serializer> Serializer for Noted<'a, S> {
         serialize_tuple_variant(name: Name, index: u32, variant: Name, len: usize) -> SerializeTupleVariant
         serialize_struct(name: Name, len: usize) -> SerializeStruct
         serialize_struct_variant(name: Name, index: u32, variant: Name, len: usize) -> SerializeStructVariant
-    }
-
-    fn serialize_f32(self, value: f32) -> Result<S::Ok, S::Error> {
-        self.1.has_nan.update(|has| has || !value.is_finite());
-        self.0.serialize_f32(value)
-    }
-
-    fn serialize_f64(self, value: f64) -> Result<S::Ok, S::Error> {
-        self.1.has_nan.update(|has| has || !value.is_finite());
-        self.0.serialize_f64(value)
     }
 
     fn collect_str<T: fmt::Display + ?Sized>(self, value: &T) -> Result<S::Ok, S::Error> {

@@ -38,7 +38,7 @@ pub struct Row<'a> {
 
 impl Serialize for Row<'_> {
     fn serialize<S: Serializer>(&self, to: S) -> Result<S::Ok, S::Error> {
-        // This also refuses a JSON value in bincode, which earlier releases could write but not read.
+        // This also refuses a JSON value in bincode, which cannot be read back.
         if codec::is_named(self.encoded) || self.structure.has(Special::Any) {
             let record = Document::read_with_notes(self.encoded, self.structure).map_err(S::Error::custom)?;
             return named::row(self.structure, self.columns, &record, to);

@@ -2,16 +2,28 @@
 
 use std::fmt;
 
-/// Why a value cannot be read or written: the names of the fields that lead to it, and the reason.
+use crate::ErrorKind;
+
+/// Why a value cannot be read or written: the names of the fields that lead to it, the reason, and the kind of the error.
 #[derive(Debug)]
-pub struct Mismatch(Box<(String, String)>);
+pub struct Mismatch(Box<(String, String, ErrorKind)>);
 
 pub type Outcome<T> = Result<T, Mismatch>;
 
 impl Mismatch {
     #[cold]
     pub fn new(why: impl fmt::Display) -> Self {
-        Mismatch(Box::new((String::new(), why.to_string())))
+        Mismatch(Box::new((String::new(), why.to_string(), ErrorKind::Program)))
+    }
+
+    /// Returns the error for a type that does not fit its field. All records have that fault, so it stops the pipeline.
+    #[cold]
+    pub fn of_type(why: impl fmt::Display) -> Self {
+        Mismatch(Box::new((String::new(), why.to_string(), ErrorKind::Configuration)))
+    }
+
+    pub fn kind(&self) -> ErrorKind {
+        self.0.2
     }
 
     #[cold]

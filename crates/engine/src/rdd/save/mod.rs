@@ -110,7 +110,10 @@ impl<'b, T: Send + 'static> Rdd<'b, T> {
     {
         self.save_as_object_file(&directory)?;
         read(directory.as_ref(), |label, partitions| {
-            Rdd::new(self.env.clone(), SourceRdd { label, partitions, refused: None, screen: None })
+            Rdd::new(
+                self.env.clone(),
+                SourceRdd { label, partitions, refused: None, screen: None, refuses_placeholders: false },
+            )
         })
     }
 

@@ -1,5 +1,7 @@
 //! Tables from records that carry their key, such as those of a compacted topic, and such records from tables.
 
+use std::sync::atomic::Ordering;
+
 use super::MaterializedTable;
 use crate::rdd::{Key, Value};
 use crate::stream::scope::Scope;
@@ -47,9 +49,7 @@ impl<'g, C: KeyedChange<Key: Key, Row: Value>> DStream<'g, C> {
             let source =
                 self.source.map(|source| source.number).filter(|number| !parts.cloned_sources.contains(number));
             if let Some(number) = source.filter(|_| C::HAS_PLACEHOLDERS) {
-                millpond_connector::doubt::Doubts::here()
-                    .at(parts.sources[number].name().clone())
-                    .rule_out(millpond_connector::Doubt::OMITTED_VALUE);
+                self.graph.has_table(number).store(true, Ordering::Relaxed);
             }
             parts.replacements.tables.push((name.to_owned(), self.lineage.results.clone()));
             parts.replacements.rekeyed.extend((self.scope != Scope::WholeKeys).then(|| name.to_owned()));

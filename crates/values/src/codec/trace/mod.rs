@@ -59,6 +59,9 @@ pub struct Shape {
     pub(super) has_asking_decimals: bool,
     /// Every value has a part that bincode cannot represent.
     pub(super) is_always_named: bool,
+    /// A part is an IP address or a socket address, which serde stores as numbers, and shows as text.
+    #[doc(hidden)]
+    pub has_address: bool,
     pub(super) notes: Notes,
     /// Makes the type known to `written`.
     pub(super) registration: Once,
@@ -110,6 +113,7 @@ impl Shape {
             has_own_code: names.has_own_code,
             is_simple: is_plain && !names.has_other_types && !can_look_marked(&structure, structure.root(), true),
             has_asking_decimals: names.has_asking_decimals,
+            has_address: names.has_address,
             is_always_named: is_always_open(&structure, structure.root()),
             notes: Notes::new(&structure),
             registration: Once::new(),

@@ -26,6 +26,7 @@ pub(super) struct Names {
     /// A part can skip fields, have several encodings, or fail to be written.
     pub(super) has_other_types: bool,
     pub(super) has_asking_decimals: bool,
+    pub(super) has_address: bool,
 }
 
 impl Names {
@@ -38,6 +39,7 @@ impl Names {
         self.has_own_code |= !is_direct || !(is_standard || is_derived(visitor) || is_in(visitor, "rust_decimal::"));
         self.has_other_types |=
             !is_standard || is_unordered(value) || value.ends_with("PathBuf") || value.ends_with("SystemTime");
+        self.has_address |= is_in(value, "core::net::");
         self.expected = inside("core::option::Option<", value).unwrap_or(value);
     }
 }
