@@ -25,10 +25,10 @@ def values(records):
 
 
 class Folder:
-    """After a run, `doubts` has the name and the place of each doubt, and `malformed` the count of the metric."""
+    """After a run, `incidents` has the kind and the place of each incident, and `malformed` the count of the metric."""
 
-    def __init__(self, home, edition=2):
-        self.home, self.edition, self.allowed = home, edition, []
+    def __init__(self, home):
+        self.home = home
         self.file = home / "in/a.csv"
         self.file.parent.mkdir(parents=True)
 
@@ -45,15 +45,13 @@ class Folder:
             file.write(text)
 
     def source(self, **options):
-        return mp.FileSource(self.home / "in/*.csv", **{"format": "csv", "existing_files": True, "quiet_time": 0} | options)
+        return mp.FileSource(self.home / "in/*.csv", **{"format": "csv", "quiet_time": 0} | options)
 
     def run(self, build, is_done=lambda: True, steps=()):
         """Takes each step between two batches, and ends two batches after `is_done`."""
         settings = {"state_backend": "memory", "task_attempts": 1, "recovery_attempts": 0, "log_segment_bytes": 1 << 20}
-        settings |= {"partitions": 2, "threads": 2} | ({"edition": self.edition} if self.edition else {})
+        settings |= {"partitions": 2, "threads": 2}
         app = mp.StreamingContext("folder", directory=self.home / "pond", batch_interval=_INTERVAL_MS / 1000, **settings)
-        for doubt in self.allowed:
-            app.allow(*doubt)
         build(app)
         with app.start() as running:
 
@@ -66,7 +64,7 @@ class Folder:
                 step()
             until("the records", lambda: running.await_termination(0.001) or is_done())
             two_batches()
-            self.doubts = [(one.doubt, one.place) for one in running.doubts()]
+            self.incidents = [(one.doubt, one.place) for one in running.doubts()]
             self.malformed = sum(map(int, re.findall(r"^millpond_malformed_records_total\S* (\d+)", running.prometheus(), re.M)))
 
     def read(self, record_type, source=None, **options):

@@ -3,7 +3,6 @@
 import gzip
 import re
 import shutil
-import subprocess
 import sys
 from datetime import date
 
@@ -37,13 +36,13 @@ CORRECTIONS = {
 
 
 @pytest.mark.parametrize("correct", CORRECTIONS.values(), ids=CORRECTIONS)
-@pytest.mark.parametrize(("edition", "options"), [(None, {}), (2, {"log_content_bytes": 0})], ids=["logged", "not logged"])
-def test_a_corrected_file_arrives_once(tmp_path, correct, edition, options):
-    folder = Folder(tmp_path, edition).put(BROKEN)
+@pytest.mark.parametrize("options", [{}, {"log_content_bytes": 0}], ids=["logged", "not logged"])
+def test_a_corrected_file_arrives_once(tmp_path, correct, options):
+    folder = Folder(tmp_path).put(BROKEN)
     stops(folder, "a.csv, line 3", **options)
     correct(folder)
     assert values(folder.copy(Sale, 3, **options)) == SALES
-    assert folder.doubts == ([] if folder.file.exists() else [("file_incident", "in")])
+    assert folder.incidents == ([] if folder.file.exists() else [("file_incident", "in")])
     assert values(folder.copy(Sale, skip_malformed=True, **options)) == SALES
 
 
@@ -63,27 +62,22 @@ def test_json_and_text_can_be_corrected_too(folder, record_type, broken, mended,
 
 
 @pytest.mark.parametrize("is_in_place", [False, True])
-@pytest.mark.parametrize("edition", [None, 2])
-def test_rewritten_file(tmp_path, edition, is_in_place):
-    folder = Folder(tmp_path, edition).put("id,cents\n1,5\n")
+def test_a_correction_that_changes_committed_lines_is_refused(tmp_path, is_in_place):
+    folder = Folder(tmp_path).put("id,cents\n1,5\n")
     folder.copy(Sale, 1)
     with folder.file.open("a") as file:
         file.write("2,x\n3,7\n")
     stops(folder, "a.csv, line 3")
     save = folder.file.write_text if is_in_place else folder.put
     save(MENDED.replace("\n", "\r\n"))
-    if edition is None:
-        folder.copy(Sale, 4)
-        assert ("rewritten_file", "in") in folder.doubts
-        return
     for _ in range(2):
-        stops(folder, "rewritten_file")
+        stops(folder, "a.csv has also changed in lines that are committed")
     save(MENDED)
     assert values(folder.copy(Sale, 3)) == SALES
 
 
 def test_a_new_export_under_an_old_name_can_be_corrected(tmp_path):
-    folder = Folder(tmp_path, 2).put("id,cents\n0,4\n")
+    folder = Folder(tmp_path).put("id,cents\n0,4\n")
     folder.copy(Sale, 1)
     stops(folder.put(BROKEN), "a.csv, line 3")
     assert values(folder.put(MENDED).copy(Sale, 4)) == [(0, 4), *SALES]
@@ -119,7 +113,7 @@ def test_the_state_counts_each_row_of_a_growing_file_once(folder):
     stops(folder.put(folder.file.read_text().replace("x", "1000")), "a.csv, line 6", through=total)
     folder.put(folder.file.read_text().replace("5,y\n", ""))
     totals = folder.copy(Sale, 4, steps=[lambda: folder.append("6,10000\n")], through=total)
-    assert ([cents for _, cents in totals], folder.doubts) == ([1, 11, 1111, 11111], [])
+    assert ([cents for _, cents in totals], folder.incidents) == ([1, 11, 1111, 11111], [])
 
 
 @pytest.mark.parametrize("pack", [str.encode, lambda text: gzip.compress(text.encode())], ids=["plain", "gzip"])
@@ -128,12 +122,12 @@ def test_a_large_file_continues_after_its_committed_rows(folder, pack):
     stops(folder.put(pack(text.replace("\n400,5,", "\n400,five,"))), "a.csv, line 402", at_least=ALL, batch_limit_bytes=100_000)
     assert len(folder.output()) <= 400
     assert sorted(values(folder.put(pack(text)).copy(Sale, 600))) == [(number, 5) for number in range(600)]
-    assert folder.doubts == []
+    assert folder.incidents == []
 
 
 def test_the_header_line_of_a_large_file_can_be_corrected(tmp_path):
     text = "Source,Survey\nUpdated,2026\nid,name,text\n" + "".join(f"{number},a,{'x' * 1000}\n" for number in range(600))
-    folder = Folder(tmp_path, None).put(text)
+    folder = Folder(tmp_path).put(text)
     stops(folder, "header_line", dict, at_least=ALL)
     assert sorted(int(one["id"]) for one in folder.copy(dict, 600, header_line=3)) == list(range(600))
 
@@ -166,9 +160,8 @@ def test_quotes_can_be_turned_off_for_a_file_that_has_been_begun(folder):
     assert [one["title"] for one in folder.copy(dict, 4, quotes="none")] == ["Low", '"Heroes" live', '"Open', "Last"]
 
 
-@pytest.mark.parametrize("edition", [None, 2])
-def test_for_each_batch_gets_the_corrected_file_with_the_edition_or_after_replan(tmp_path, edition):
-    folder, seen = Folder(tmp_path, edition), []
+def test_for_each_batch_gets_the_corrected_file(tmp_path):
+    folder, seen = Folder(tmp_path), []
 
     def build(app):
         app.source("in", folder.source(), Sale).for_each_batch(lambda batch, _: seen.extend(batch))
@@ -176,10 +169,6 @@ def test_for_each_batch_gets_the_corrected_file_with_the_edition_or_after_replan
     with pytest.raises(mp.Error, match="a.csv, line 3"):
         folder.put(BROKEN).run(build, lambda: False)
     folder.put(MENDED)
-    if edition is None:
-        with pytest.raises(mp.Error, match="replan"):
-            folder.run(build)
-        subprocess.run([sys.executable, "-m", "millpond", "replan", tmp_path / "pond"], check=True)
     folder.run(build, lambda: seen)
     assert values(seen) == SALES
 
@@ -218,10 +207,10 @@ def test_a_rotated_log_keeps_its_header_until_it_has_a_new_one(folder, new, move
 
 
 def test_a_header_with_other_names_does_not_silently_become_a_row_after_a_rotation(tmp_path):
-    folder = Folder(tmp_path, None).put("id,cents\n1,5\n")
+    folder = Folder(tmp_path).put("id,cents\n1,5\n")
     folder.copy(dict, 1)
     folder.file.rename(folder.file.with_name("a.csv.1"))
-    assert folder.put("nr,price\n2,6\n").copy(dict, 2)[1:] == [{"nr": "2", "price": "6"}] or folder.doubts
+    stops(folder.put("nr,price\n2,6\n"), "line 1 counts as the header, although it may be a row", dict)
 
 
 SKIPPED = {
@@ -248,8 +237,7 @@ def test_an_unclosed_quote_counts_its_lines_beyond_the_limit_of_a_record(folder)
     assert len(folder.copy(Sale, skip_malformed=True, line_limit_bytes=100)) + folder.malformed == 501
 
 
-def test_a_row_of_totals_stops_the_edition_unless_it_is_malformed_anyway(folder):
-    stops(folder.put("item,cents\ntea,5\nTotal,5\n"), "line 3 may be a row of totals", Item)
+def test_a_malformed_row_is_passed_on_as_its_text(folder):
     folder.put("item,cents\ntea,5\nTotal,\n")
 
     def build(app):

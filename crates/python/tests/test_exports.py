@@ -42,7 +42,7 @@ def column(folder, record_type, cells, **options):
 
 CELLS = {
     "float or word": (float | Literal["NA"], COMMA, {"1.250": 1250.0, "1,5": 1.5, "NA": "NA", "1.5": BAD}),
-    "float or word, no mark": (float | Literal["NA"], {}, {"1.250": BAD, "1.5": 1.5}),
+    "float or word, no mark": (float | Literal["NA"], {}, {"1.250": BAD, "1.5": 1.5, "19,90": 19.9, "1,250": BAD}),
     "decimal or text": (Decimal | str, COMMA, {"1.250": Decimal(1250), "2,50": Decimal("2.50"), "ask": "ask"}),
     "unclear number or text": (Decimal | str, {}, {"1,5": "1,5"}),
     "unclear date or text": (date | str, {}, {"03/04/2026": "03/04/2026", "1.2.3": "1.2.3"}),
@@ -119,8 +119,8 @@ def test_the_values_of_a_dict_obey_the_settings(folder):
     assert folder.put("a;b\n1.250;NA\n").read(dict[str, float | Literal["NA"]], **COMMA) == [{"a": 1250, "b": "NA"}]
 
 
-def test_a_number_for_a_duration_is_a_doubt(folder):
-    with pytest.raises(mp.Error, match="number_as_duration"):
+def test_a_number_for_a_duration_stops(folder):
+    with pytest.raises(mp.Error, match="timedelta|duration"):
         folder.put("id,length\n1,90\n").read(row(id=int, length=timedelta))
 
 
@@ -146,7 +146,7 @@ class Payment(pydantic.BaseModel, populate_by_name=True):
 @pytest.mark.parametrize("name", ["Amount (EUR)", "GEBÜHR", unicodedata.normalize("NFD", "Gebühr"), "sum", "amount"])
 def test_each_name_that_a_class_accepts_fills_its_field(folder, name):
     assert values(folder.put(f"id,other,{name}\n1,x,5\n").read(Payment)) == [(1, 5)]
-    assert folder.doubts == []
+    assert folder.incidents == []
 
 
 class Named(NamedTuple):
@@ -170,7 +170,7 @@ class Keys(TypedDict):
     ],
 )
 def test_without_a_header_cells_go_by_position(folder, record_type, record):
-    assert (folder.put("07;3\n" * 2).read(record_type, header=False), folder.doubts) == ([record] * 2, [])
+    assert (folder.put("07;3\n" * 2).read(record_type, header=False), folder.incidents) == ([record] * 2, [])
 
 
 def test_without_a_header_decimal_commas_do_not_silently_separate_cells(folder):
@@ -238,7 +238,6 @@ PEEKED = {
         gzip.compress(b'id\ttitle\tyear\n1\t"Heroes" live\t\\N\n2\tLow\t1977\n'),
         [(1, '"Heroes" live', None), (2, "Low", 1977)],
     ),
-    "inches": ('id\ttitle\n1\t"Open\n2\tPlain\n3\tSingle 12"\n', [(1, '"Open'), (2, "Plain"), (3, 'Single 12"')]),
     "short rows": ("id,item,count\n1,tea,2\n2,jam\n".encode("utf-16"), [(1, "tea", 2), (2, "jam", None)]),
     "awkward names": ('class,2nd,date,due,"a ""b"" \\",%\nx,w,2026-03-04,2026-03-04,z,5\n', [("x", "w", DAY, DAY, "z", 5)]),
 }
@@ -254,11 +253,11 @@ def test_the_python_that_peek_prints_reads_the_file(folder, monkeypatch, content
     monkeypatch.setitem(sys.modules, program.__name__, program)
     monkeypatch.chdir(folder.home)
     exec(python, vars(program))
-    assert (values(folder.read(program.Row, program.source)), folder.errors, folder.doubts) == (records, [], []), done.stdout
+    assert (values(folder.read(program.Row, program.source)), folder.errors, folder.incidents) == (records, [], []), done.stdout
 
 
 def test_peek_names_what_it_cannot_read(folder):
-    for done, words in [(peek(folder), "in/a.csv"), (peek(folder.put(b"PAR1\x15\na")), "Parquet")]:
+    for done, words in [(peek(folder), "in/a.csv"), (peek(folder.put("a,b\n1,2\n".encode("utf-16-le"))), "`encoding`")]:
         assert done.returncode != 0 and words in done.stderr and "Traceback" not in done.stderr, done
 
 

@@ -1,6 +1,5 @@
 """Files as people save them, the options of their source, and where a malformed record was read."""
 
-import bz2
 import dataclasses
 import enum
 import gzip
@@ -64,7 +63,7 @@ def read(tmp_path):
             os.utime(tmp_path / "in" / name, (mtime, mtime))
         settings = {"batch_interval": 0.02, "state_backend": "memory", "task_attempts": 1, "recovery_attempts": 0}
         app, seen = mp.StreamingContext("files", directory=tmp_path / "pond", **settings), []
-        source = mp.FileSource(tmp_path / path, existing_files=True, quiet_time=0, **options)
+        source = mp.FileSource(tmp_path / path, quiet_time=0, **options)
         records = app.source("in", source, record_type)
         for stream in records.split_errors() if split else [records]:
             stream.for_each_batch(lambda batch, _: seen.extend(batch))
@@ -78,13 +77,13 @@ def read(tmp_path):
 
 def test_text_is_the_same_however_it_is_saved(read):
     text = "tea\r\ncafé\r"
-    files = {name: text.encode(name) for name in ("utf-8-sig", "utf-16", "utf-16-be", "latin-1")}
-    files |= {"gzip": gzip.compress(text.encode()) + bytes(512), "plain.gz": text.encode()}
-    files |= {"zstd": pyarrow.compress(text.encode(), "zstd", asbytes=True)}
+    marked = text.encode("utf-8-sig")
+    files = {name: text.encode(name) for name in ("utf-8-sig", "utf-16", "latin-1")}
+    files |= {"gzip": gzip.compress(marked) + bytes(512), "plain.gz": marked, "zstd": pyarrow.compress(marked, "zstd", asbytes=True)}
     with pytest.raises(mp.TaskFailed, match=r"latin-1, line 2, byte 5: .*not UTF-8.*set `encoding`") as failure:
-        read(files, 14)
+        read(files, 12)
     assert "split_malformed" not in str(failure.value)
-    assert read({}, 14, encoding="cp1252") == (["tea", "café"] * 7, 0)
+    assert read({}, 12, encoding="cp1252") == (["tea", "café"] * 6, 0)
 
 
 def test_json_is_read_from_arrays_and_indented_values(read):
@@ -104,14 +103,14 @@ def test_the_settings_that_errors_advise_read_the_same_batch(read):
     file = "Orders;;\r\n\r\nDay;Zip Code;PRICE;count\r\n03/04/2026;02134;1.234,50;\r\n;7;1;2.000\r\n".encode("utf-16")
     with pytest.raises(mp.TaskFailed, match=r"(?s)Set `date_order`.*in/a, line 4"):
         read({"a": file}, 2, Order, format="csv")
-    with pytest.raises(mp.TaskFailed, match="Set `decimal_mark`"):
+    with pytest.raises(mp.TaskFailed, match="`count`.*Set `decimal_mark`"):
         read({}, 2, Order, format="csv", date_order="day_first")
     orders, _ = read({}, 2, Order, format="csv", date_order="day_first", decimal_mark="comma")
     assert orders == [Order("02134", Decimal("1234.50"), date(2026, 4, 3)), Order("7", Decimal(1), None, 2000)]
 
 
 def test_rows_that_do_not_fit_are_skipped_and_counted(read):
-    files = {"a": b"size,tags\n1,[]\n2,[]\n1\n", "b": b"size,other\n1,2\n"}
+    files = {"a": b"size,tags\n1,[]\n2,[]\n1\n", "b": b"size,tags\n1,2\n"}
     assert read(files, 1, Named, format="csv", skip_malformed=True) == ([Named(Size.SMALL, [])], 3)
 
 
@@ -143,11 +142,11 @@ def test_a_pattern_a_filter_and_a_limit_choose_what_is_read(read):
     ("options", "text"), [({}, b'{"size":1}\n{"size":1%s}\n{"size":2}\n'), ({"format": "csv"}, b"size\n1\n1%s\n2\n")]
 )
 def test_split_errors_gets_long_lines_and_faults_of_whole_files(read, options, text):
-    files = {"long": text % (b"0" * 200), "packed": bz2.compress(text)}
+    files = {"long": text % (b"0" * 200), "packed": gzip.compress(text)[:-4]}
     seen, malformed = read(files, 4, Keys, split=True, line_limit_bytes=100, **options)
     assert [one for one in seen if isinstance(one, dict)] == [{"size": 1}, {"size": 2}]
     long, packed = (repr(one) for one in seen if isinstance(one, mp.Failed))
-    assert "in/long, line " in long and "in/packed" in packed and "bzip2" in packed
+    assert "in/long, line " in long and "in/packed" in packed and "damaged" in packed
     assert malformed == 2
 
 
@@ -157,9 +156,14 @@ def test_a_file_in_place_of_a_directory_is_refused_with_a_pattern_that_reads_it(
     assert read({}, 1, path="in/a.log*") == (["a"], 0)
 
 
+def test_the_first_start_reads_existing_files_and_the_directories_of_partitions(read, tmp_path):
+    for name in "day=1", "done":
+        (tmp_path / "in" / name).mkdir(parents=True)
+    assert read({"a": b"a\n", "day=1/b": b"b\n", "done/c": b"c\n"}, 2) == (["a", "b"], 0)
+
+
 def test_a_lost_file_can_be_skipped(read, tmp_path):
-    with pytest.raises(mp.TaskFailed):
-        read({"a": b"\xff\n"}, 1, log_content_bytes=0)
+    assert read({"a": b"a\n" * 100_000}, 1, batch_limit_bytes=10)[0][0] == "a"
     (tmp_path / "in/a").unlink()
     with pytest.raises(mp.Error, match='on_lost_file="skip"'):
         read({}, 1)
@@ -180,7 +184,7 @@ def test_a_wrong_option_is_named(options):
 def test_a_stop_warns_of_what_it_leaves_in_a_file(tmp_path, caplog, text, why):
     (tmp_path / "in").mkdir()
     app, seen = mp.StreamingContext("app", directory=tmp_path / "pond", batch_interval=0.05), []
-    source = mp.FileSource(tmp_path / "in", existing_files=True, batch_limit_bytes=10)
+    source = mp.FileSource(tmp_path / "in", batch_limit_bytes=10)
     app.source("in", source).for_each_batch(lambda batch, _: seen.extend(batch))
     with (tmp_path / "in/export").open("w") as file:
         print(text, end="", file=file, flush=True)

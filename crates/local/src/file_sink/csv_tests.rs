@@ -1,4 +1,4 @@
-//! The reader of the CSV source reads what the CSV sink writes.
+//! What sinks of CSV and text change in a text, and that the CSV source reads what the sink writes.
 
 use millpond_connector::sink::{Encode, Records};
 use serde::{Deserialize, Serialize};
@@ -42,5 +42,40 @@ fn the_source_of_a_type_reads_what_the_sink_wrote_for_it() {
         records.iter().for_each(|record| format.append(record, text.is_empty(), &mut text).unwrap());
         std::fs::write(&file, text).unwrap();
         assert_eq!(FileRecords::<Order>::csv(file.path(), csv).unwrap().next_chunk(10).unwrap().unwrap(), orders);
+    }
+}
+
+#[test]
+fn formulas_get_an_apostrophe_and_phone_numbers_do_not() {
+    for (cell, guarded) in [
+        ("+4917012345678", "+4917012345678"),
+        ("+49 170 1234", "+49 170 1234"),
+        ("home;+49 170", "home;+49 170"),
+        ("-1.5", "-1.5"),
+        ("+1+1", "'+1+1"),
+        ("+49 A1", "'+49 A1"),
+        ("a;=1+1;", "\"a;'=1+1;\""),
+    ] {
+        for (is_exact, expected) in [(false, guarded), (true, cell)] {
+            let mut row = Vec::new();
+            crate::export_csv_row(&[Some(cell.into())], is_exact, &mut row);
+            assert_eq!(String::from_utf8(row).unwrap(), format!("{expected}\n"));
+        }
+    }
+}
+
+#[test]
+fn a_text_sink_keeps_each_record_in_its_line_unless_it_is_exact() {
+    let mut records = Records::new();
+    records.push(None, Some(b"1\t\\\n2"));
+    records.push(Some(b"a\tb"), Some(b"c\r"));
+    for (mut sink, expected) in [
+        (crate::FileSink::text("out"), "1\t\\\\n2\na\\tb\tc\\r\n"),
+        (crate::FileSink::text("out").escape(), "1\\t\\\\\\n2\na\\tb\tc\\r\n"),
+        (crate::FileSink::text("out").exact(), "1\t\\\n2\na\tb\tc\r\n"),
+    ] {
+        let mut text = Vec::new();
+        records.iter().for_each(|record| sink.format.append(record, false, &mut text).unwrap());
+        assert_eq!(String::from_utf8(text).unwrap(), expected);
     }
 }
