@@ -16,7 +16,7 @@ async def charge(call: mp.Call[str, int]) -> str:
 
 
 async def main() -> None:
-    app = mp.StreamingContext("charges", directory="charges.pond", edition=2, batch_interval=0.1)
+    app = mp.StreamingContext("charges", directory="charges.pond", batch_interval=0.1)
     payments, feed = mp.Channel[tuple[str, int]](), mp.Feed[tuple[mp.Call[str, int], str]]()
     scored = app.source("payments", payments).map_async("risk", lambda payment: payment[0], score, mp.Calls(retry_for=20))
     accepted = scored.filter(lambda pair: not isinstance(pair[1], mp.CallFailed) and pair[1] < 80).map(lambda pair: pair[0])

@@ -4,7 +4,7 @@ import sys
 
 import millpond as mp
 
-app = mp.StreamingContext("network-word-count", directory="network-word-count.pond", edition=2, batch_interval=1)
+app = mp.StreamingContext("network-word-count", directory="network-word-count.pond", batch_interval=1)
 lines = app.source("lines", mp.SocketSource(sys.argv[1]))
 counts = lines.flat_map(lambda line: line.split(" ")).map(lambda word: (word, 1)).reduce_by_key(lambda a, b: a + b)
 counts.print()

@@ -31,7 +31,7 @@ class Counts:
 
 
 if __name__ == "__main__":
-    app = mp.StreamingContext("own", directory="own.pond", edition=2, batch_interval=0.1)
+    app = mp.StreamingContext("own", directory="own.pond", batch_interval=0.1)
     words = app.source("words", mp.ReceiverSource(new_words, retry_on=sqlite3.OperationalError))
     words.running_count("counts").sink("out", mp.TransactionalSink(Counts, retry_on=sqlite3.OperationalError))
     app.run()

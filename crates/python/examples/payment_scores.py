@@ -65,7 +65,7 @@ def watch(deploy: mp.Deploy[Pipeline], running: mp.Running) -> None:
 
 def serve() -> None:
     deploy = mp.Deploy("fraud", MODEL, load=load)
-    app = mp.StreamingContext("payment-scores", directory="payment-scores.pond", edition=2, batch_interval=0.2)
+    app = mp.StreamingContext("payment-scores", directory="payment-scores.pond", batch_interval=0.2)
     payments = app.source("payments", mp.FileSource("payments"), Payment)
     payments.map_batches(score, Score, model=deploy).sink("scores", mp.FileSink("scores", format="json"))
     app.run(ready=lambda running: threading.Thread(target=watch, args=(deploy, running)).start())

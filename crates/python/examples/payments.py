@@ -32,6 +32,6 @@ def build(app: mp.StreamingContext, brokers: str = "localhost:9092") -> None:
 
 
 if __name__ == "__main__":
-    app = mp.StreamingContext("payments", directory="payments.pond", edition=2, batch_interval=0.2)
+    app = mp.StreamingContext("payments", directory="payments.pond", batch_interval=0.2)
     build(app, *sys.argv[1:])
     app.run()

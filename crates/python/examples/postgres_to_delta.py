@@ -20,7 +20,7 @@ def signed(difference: tuple[int, Any]) -> list[tuple[int, str, Decimal, int]]:
     return [(id, pair[1]["name"], pair[0].price, sign) for pair, sign in [(before, -1), (after, 1)] if pair]
 
 
-app = mp.StreamingContext("sales", directory="sales.pond", edition=2, batch_interval=0.2)
+app = mp.StreamingContext("sales", directory="sales.pond", batch_interval=0.2)
 shop = app.source("shop", mp.PostgresSource(sys.argv[1], ["customers", "orders"]), {"customers": dict, "orders": Order})
 sales = shop.as_table("orders").join("sales", shop.as_table("customers"), on=lambda order: order.customer)
 delta = mp.DeltaSink("sales", {"id": int, "name": str, "price": Decimal, "sign": int}, commit_interval=1)

@@ -6,7 +6,7 @@ import millpond as mp
 
 
 async def main() -> None:
-    app = mp.StreamingContext("visits", directory="visits.pond", edition=2, batch_interval=0.1)
+    app = mp.StreamingContext("visits", directory="visits.pond", batch_interval=0.1)
     visits = mp.Channel[str]()
     counts = app.source("visits", visits).running_count("counts").served()
 

@@ -35,6 +35,6 @@ def best_shops(directory: str, at_least: Decimal) -> list[str]:
 
 
 if __name__ == "__main__":
-    app = mp.StreamingContext("shop", directory="shop.pond", edition=2)
+    app = mp.StreamingContext("shop", directory="shop.pond")
     build(app)
     app.run()

@@ -5,7 +5,6 @@ use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use millpond::source::{self, ChannelSource, Pusher};
 use millpond::{Datum, Error, Graph, Result};
-use millpond_connector::doubt::Doubts;
 use pyo3::prelude::*;
 
 use crate::arguments::{Arguments, unknown};
@@ -21,7 +20,6 @@ pub(crate) struct Channel(DroppedDetached<Mutex<Option<Connection>>>);
 
 struct Connection {
     pusher: Pusher<Datum>,
-    doubts: Doubts,
     /// The tasks of a cluster share one.
     through: Option<source::Through<Datum>>,
 }
@@ -33,17 +31,16 @@ pub(crate) fn add<'g>(graph: &Graph<'g>, node: &Arguments<'_>) -> Result<Option<
         return crate::requests::add(graph, &name, &arguments).map(Some);
     }
     let Some(channel) = arguments.optional::<Bound<'_, Channel>>("channel")? else { return Ok(None) };
-    let doubts = Doubts::here().at(&*name);
     let (pusher, source) = source::channel();
     let source = arguments.set_duration(source, "id_retention", ChannelSource::id_retention)?;
     let key_of = |record: &Datum| crate::keys::split::<Datum>(record).map(|(key, _)| key).unwrap_or_default();
     let source = arguments.set_flag(source, "order_by_key", |source| source.order_by(key_of))?;
     let Some(topic) = arguments.part("through")? else {
-        *lock(&channel.get().0) = Some(Connection { pusher, doubts, through: None });
+        *lock(&channel.get().0) = Some(Connection { pusher, through: None });
         return Ok(Some(graph.source(&name, source)));
     };
     let topic = crate::connection::topic(&topic)?;
-    let connect = || Connection { pusher, doubts, through: Some(source.through(topic)) };
+    let connect = || Connection { pusher, through: Some(source.through(topic)) };
     let through = lock(&channel.get().0).get_or_insert_with(connect).through.clone();
     Ok(Some(graph.source(&name, through.ok_or_else(|| unknown("through"))?)))
 }
@@ -53,8 +50,8 @@ fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
 }
 
 impl Channel {
-    fn pusher(&self) -> Option<(Pusher<Datum>, Doubts)> {
-        lock(&self.0).as_ref().map(|connection| (connection.pusher.clone(), connection.doubts.clone()))
+    fn pusher(&self) -> Option<Pusher<Datum>> {
+        lock(&self.0).as_ref().map(|connection| connection.pusher.clone())
     }
 }
 
@@ -76,8 +73,8 @@ impl Channel {
         let py = record.py();
         let not_started =
             || Error::configuration("nothing reads this channel: pass it to source(), and call start() first");
-        let (pusher, doubts) = self.pusher().ok_or_else(|| raised(py, &not_started()))?;
-        let record = doubts.run(|| Ok(Encoder::default().datum(record))).map_err(|error| raised(py, &error))??;
+        let pusher = self.pusher().ok_or_else(|| raised(py, &not_started()))?;
+        let record = Encoder::default().datum(record)?;
         Ok(Push(Mutex::new(Some(match (number, id) {
             (Some((producer, sequence)), _) => pusher.push_once(&producer, sequence, record),
             (None, Some(id)) => pusher.push_with_id(id, record),
@@ -86,7 +83,7 @@ impl Channel {
     }
 
     fn last_sequence(&self, producer: &str) -> Option<u64> {
-        self.pusher()?.0.last_sequence(producer)
+        self.pusher()?.last_sequence(producer)
     }
 }
 

@@ -169,7 +169,7 @@ fn to_array(cells: &[Cell<'_>]) -> Option<ArrayRef> {
         };
     }
     let floats = || {
-        let fits = |x: i64| x as f64 as i128 == i128::from(x) || crate::rules::has_first_rules();
+        let fits = |x: i64| x as f64 as i128 == i128::from(x);
         let floats = array!(Float64Array,
             Cell::Plain(Token::Float(x)) => x,
             Cell::Plain(Token::Int(x)) if fits(x) => x as f64

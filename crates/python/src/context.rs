@@ -2,19 +2,20 @@
 
 use std::collections::BTreeSet;
 use std::path::PathBuf;
+use std::sync::Arc;
 
 use millpond::objects::ObjectFiles;
 use millpond::{Builder, Cluster, Error, ErrorKind, Graph, InCluster, Result, StateBackend, StreamingContext};
-use millpond_connector::doubt::{Doubt, Doubts};
+use millpond_connector::doubt::Doubt;
 use pyo3::prelude::*;
-use pyo3::types::PyDict;
+use pyo3::types::{PyCFunction, PyDict};
 
 use crate::arguments::Arguments;
 use crate::function::{detached, failed, raised};
 use crate::gil::{attach, busy};
+use crate::graph;
 use crate::running::Running;
 use crate::testing::Rig;
-use crate::{graph, rules};
 
 /// Returns when the application has recovered. With a `rig`, a test replaces its clock, sources and sinks.
 #[pyfunction]
@@ -22,14 +23,12 @@ pub(crate) fn start(settings: Bound<'_, PyDict>, nodes: Vec<Py<PyDict>>, rig: Op
     let (py, settings) = (settings.py(), Arguments(settings));
     let raise = |error| raised(py, &error);
     millpond::failpoints::arm_from_env().map_err(raise)?;
-    let (accepts_changes, is_test) = (settings.flag("accept_changed_program").map_err(raise)?, rig.is_some());
-    let parsers = rules::Parsers::new(settings.get("parsers").map_err(raise)?);
+    let is_test = rig.is_some();
+    let opening = Arc::new(settings.get("opening").map_err(raise)?);
     let describe = move |graph: &Graph<'_>| {
         graph::describe(graph, &nodes, is_test)?;
-        rules::settle_parsers(graph, parsers.clone());
-        if !accepts_changes {
-            graph.check_key_classes(check_key_classes);
-        }
+        select_parsers(graph, Arc::clone(&opening));
+        graph.check_key_classes(check_key_classes);
         Ok(())
     };
     if let Some(cluster) = settings.part("cluster").map_err(raise)?.filter(|_| rig.is_none()) {
@@ -47,11 +46,7 @@ pub(crate) fn start(settings: Bound<'_, PyDict>, nodes: Vec<Py<PyDict>>, rig: Op
             None => builder,
         };
         let builder = rig.into_iter().fold(builder, |builder, rig| rig.attach(builder));
-        let describe = |graph: &Graph<'_>| {
-            rig.inspect(|rig| rig.report_to(Doubts::here()));
-            describe(graph)
-        };
-        py.detach(|| busy(|| builder.open(describe)))
+        py.detach(|| busy(|| builder.open(&describe)))
     };
     let context = match open(builder(&settings).map_err(raise)?) {
         // A Rust program without the feature `rocksdb` has created the directory.
@@ -78,6 +73,22 @@ pub(crate) fn check(settings: Bound<'_, PyDict>, nodes: Vec<Py<PyDict>>) -> PyRe
         None => alone?.check(describe),
     })?;
     Ok((needs.all().iter().cloned().map(|need| (need.what, need.command, need.is_met)).collect(), needs.to_string()))
+}
+
+/// Tells a `millpond._opening.Opening` how its directory parses input. That is recorded even without a parser, because a later
+/// program may add one.
+fn select_parsers(graph: &Graph<'_>, opening: Arc<Py<PyAny>>) {
+    let (task, inherited) = (graph.task_number(), graph.inherited());
+    graph.on_input_rules(Box::new(move |number, _| {
+        let inherited = inherited.clone();
+        attach(|py| {
+            let facts = PyCFunction::new_closure(py, None, None, move |_, _| {
+                (inherited.of_batch().is_committed, inherited.has_older_rows())
+            });
+            let settled = facts.and_then(|facts| opening.call_method1(py, "settle", (task, number, facts)));
+            settled.map(drop).map_err(|error| failed(py, error, &[]))
+        })
+    }));
 }
 
 fn check_key_classes(operator: &str, classes: &BTreeSet<String>) -> Result<()> {

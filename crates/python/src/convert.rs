@@ -9,7 +9,6 @@ use pyo3::sync::PyOnceLock;
 use pyo3::types::{PyBool, PyBytes, PyDict, PyFloat, PyInt, PyList, PySet, PyString, PyTuple};
 
 use crate::details::{self, DETAILED};
-use crate::doubts;
 
 type Object<'py> = Bound<'py, PyAny>;
 
@@ -104,7 +103,7 @@ impl Encoder {
         members.sort_unstable_by(|one, other| one.as_bytes().cmp(other.as_bytes()));
         if members.iter().any(|member| member.records().any(|names| Token::Record(names) == DETAILED)) {
             // A key has no details, and must still be sorted.
-            members.sort_by_cached_key(|member| doubts::deferred(|| details::without(member)).0.as_bytes().to_vec());
+            members.sort_by_cached_key(|member| details::without(member).as_bytes().to_vec());
         }
         self.0.token(Token::Set(members.len()));
         members.iter().for_each(|member| self.0.datum(member));
@@ -148,9 +147,9 @@ pub(crate) fn old_object<'py>(py: Python<'py>, datum: &Datum) -> PyResult<Object
     Decoder { py, reader: datum.reader(), is_old: true }.read(0)
 }
 
-/// Like [`old_object`], for the message of an error. It raises no doubt, which would replace that error.
+/// Like [`old_object`], while another error is being explained.
 pub(crate) fn shown_object<'py>(py: Python<'py>, datum: &Datum) -> Option<Object<'py>> {
-    doubts::deferred(|| old_object(py, datum)).0.ok()
+    old_object(py, datum).ok()
 }
 
 pub(crate) fn list<'py, D: std::borrow::Borrow<Datum>>(

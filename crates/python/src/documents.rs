@@ -5,7 +5,6 @@
 use millpond::datum::Token;
 use millpond::source::{MalformedRecord, RecordRef};
 use millpond::{BoxError, Datum};
-use millpond_connector::rules::Rules;
 use millpond_connector::source::parsed_later;
 use pyo3::prelude::*;
 
@@ -23,7 +22,7 @@ pub(crate) fn parse<const AS_TEXT: bool>(record: &RecordRef<'_>) -> Result<Datum
     let json = record.value().ok_or("the record has no value")?;
     let parsed = serde_json::from_slice(json);
     let has_long_number = || json.split(|byte| !byte.is_ascii_digit()).any(|digits| digits.len() > SAFE_DIGITS);
-    if Rules::of_batch() == Rules::First || !(AS_TEXT || has_long_number()) {
+    if !(AS_TEXT || has_long_number()) {
         return Ok(parsed?);
     }
     // An integer beyond the range of doubles is valid too.
@@ -39,7 +38,7 @@ pub(crate) fn read_or_mark<const AS_TEXT: bool>(record: &RecordRef<'_>) -> Resul
     let value = parse::<AS_TEXT>(record).unwrap_or_else(|error| {
         let is_foreign = record.line().is_some() && record.text().is_err();
         let advice = "If the file is not UTF-8, set `encoding`";
-        if record.line().is_some() && record.topic().ends_with(".csv") && Rules::of_batch() >= Rules::Third {
+        if record.line().is_some() && record.topic().ends_with(".csv") {
             return marked(record, &format!("{error}. For CSV, pass format=\"csv\""));
         }
         marked(record, &if is_foreign { format!("{error}. {advice}") } else { record.explain(error) })

@@ -155,7 +155,9 @@ pub(crate) fn result_of(encoder: &mut Encoder, result: &Bound<'_, PyAny>) -> Res
     encoder.datum(result).map_err(|error| explained(result.py(), error, vec![("result", result.clone())]))
 }
 
-/// Turns an exception into an error of the engine, which shows the arguments of the call and the user's line.
+/// Turns an exception into an error of the engine, which shows the user's line.
+///
+/// It does not show the arguments of the call. They tell which excluded fields the exception's message may quote.
 #[cold]
 pub(crate) fn failed(py: Python<'_>, error: PyErr, arguments: &[(&str, &Datum)]) -> Error {
     let object = |datum| convert::shown_object(py, datum);
@@ -165,6 +167,10 @@ pub(crate) fn failed(py: Python<'_>, error: PyErr, arguments: &[(&str, &Datum)])
 /// The engine passes on only text, so `millpond.errors` keeps the exception, and finds it again by this text.
 #[cold]
 pub(crate) fn explained(py: Python<'_>, error: PyErr, shown: Vec<(&str, Bound<'_, PyAny>)>) -> Error {
+    let reason_to_stop = || py.import(ERRORS)?.call_method1("_reason_to_stop", (error.value(py),))?.extract();
+    if let Ok(Some::<String>(reason)) = reason_to_stop() {
+        return Error::configuration(reason);
+    }
     let plain = error.to_string();
     let is_later =
         py.import(ERRORS).and_then(|errors| errors.call_method1("_says_later", (error.value(py),))?.extract());

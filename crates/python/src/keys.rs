@@ -197,8 +197,8 @@ pub(crate) fn normalizer() -> impl Fn(&Datum) -> Result<Datum> {
 pub(crate) fn split<K: KeyType>(record: &Datum) -> Result<(K, Datum)> {
     let (key, value) = record.as_pair().or_else(|| details::inner(record)?.as_pair()).ok_or_else(|| {
         program(format!(
-            "the record {:.200} is not a tuple of a key and a value. Call key_by or map first",
-            shown(record)
+            "a record of the type {} is not a tuple of a key and a value. Call key_by or map first",
+            type_of(record)
         ))
     })?;
     Ok((K::of(key)?, value))
@@ -207,17 +207,35 @@ pub(crate) fn split<K: KeyType>(record: &Datum) -> Result<(K, Datum)> {
 /// Refuses a key unless its class derives from the wanted one.
 #[cold]
 fn of_subclass<K: KeyType>(key: &Datum, wanted: &str) -> Result<K> {
-    let refusal = || program(format!("the key {:.200} is no {wanted}, which key_type demands", shown(key)));
+    let refusal = || program(format!("a key of the type {} is no {wanted}, which key_type demands", type_of(key)));
     K::of(details::inner(key).ok_or_else(refusal)?)
 }
 
 #[cold]
 fn no_key(key: &Datum, has: &str) -> Error {
-    program(format!("{:.200} cannot be a key, because it has {has}", shown(key)))
+    program(format!("a value of the type {} cannot be a key, because it has {has}", type_of(key)))
 }
 
-fn shown(datum: &Datum) -> String {
-    format!("{datum:?}")
+/// Returns the Python type of a value, for messages, which must not show the value.
+pub(crate) fn type_of(value: &Datum) -> &str {
+    let mut reader = value.reader();
+    let mut token = reader.token();
+    if token.as_ref().is_ok_and(|token| *token == DETAILED) {
+        token = reader.datum().and_then(|_| reader.token());
+    }
+    match token {
+        Ok(Token::Null) | Err(_) => "None",
+        Ok(Token::Bool(_)) => "bool",
+        Ok(Token::Int(_)) => "int",
+        Ok(Token::Float(_)) => "float",
+        Ok(Token::Text(_)) => "str",
+        Ok(Token::Bytes(_)) => "bytes",
+        Ok(Token::Tuple(_)) => "tuple",
+        Ok(Token::List(_)) => "list",
+        Ok(Token::Set(_)) => "set",
+        Ok(Token::Map(_)) => "dict",
+        Ok(Token::Record(names)) => names.split('\0').next().and_then(|name| name.rsplit(':').next()).unwrap_or(names),
+    }
 }
 
 fn program(message: String) -> Error {

@@ -4,7 +4,7 @@
 //! The engine holds no Python objects but functions: records, keys and states cross as [`Datum`](millpond::Datum).
 //!
 //! - values: `convert` (Python objects), `details`, `keys`, `columns` (Arrow), `documents` (input), `published` (output)
-//! - calling Python: `gil`, `function`, `futures`, `reducer`, `rules`, `doubts`
+//! - calling Python: `gil`, `function`, `futures`, `reducer`, `doubts`
 //! - the graph: `arguments`, `graph`, `keyed`, `collections`, `events`, `migrations`, `outside`, `tables`, `sql`
 //! - sources: `sources`, `files`, `channel`, `kafka_input`, `receivers`, `changes`, `own_sources`
 //! - sinks: `sinks`, `kafka_output`, `lake`, `own_sink`; for both, `connection` and `schemas`
@@ -46,7 +46,6 @@ mod published;
 mod receivers;
 mod reducer;
 mod requests;
-mod rules;
 mod running;
 mod schemas;
 mod sinks;
@@ -61,7 +60,6 @@ use pyo3::prelude::*;
 
 #[pymodule]
 fn _millpond(module: &Bound<'_, PyModule>) -> PyResult<()> {
-    millpond::json::declare_exact_doubles();
     module.add("__version__", env!("CARGO_PKG_VERSION"))?;
     module.add_class::<running::Running>()?;
     module.add_class::<channel::Channel>()?;
@@ -102,9 +100,5 @@ fn _millpond(module: &Bound<'_, PyModule>) -> PyResult<()> {
     module.add_function(wrap_pyfunction!(logging::wake_log_reader, module)?)?;
     module.add_function(wrap_pyfunction!(command::command, module)?)?;
     module.add_function(wrap_pyfunction!(published::json, module)?)?;
-    module.add_function(wrap_pyfunction!(rules::rules_of_batch, module)?)?;
-    module.add_function(wrap_pyfunction!(rules::has_first_rules, module)?)?;
-    module.add_function(wrap_pyfunction!(rules::note_excluded_field, module)?)?;
-    module.add_function(wrap_pyfunction!(rules::note_new_type, module)?)?;
     Ok(())
 }

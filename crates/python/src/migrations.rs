@@ -3,13 +3,11 @@
 use millpond::event::EventStream;
 use millpond::rdd::Value;
 use millpond::{DStream, Datum, Result};
-use millpond_connector::doubt::Doubts;
 use pyo3::prelude::*;
 use serde::{Deserialize, Serialize};
 
 use crate::arguments::Arguments;
 use crate::convert::{self, Encoder};
-use crate::doubts;
 use crate::function::{Function, failed, or_fail, result_of};
 use crate::gil::attach;
 use crate::tables::Table;
@@ -19,7 +17,6 @@ pub(crate) struct Migration {
     version: u32,
     function: Function,
     is_last: bool,
-    doubts: Doubts,
 }
 
 impl Migration {
@@ -27,27 +24,20 @@ impl Migration {
     fn all_of(node: &Arguments<'_>, argument: &str) -> Result<Vec<Migration>> {
         let steps: Vec<(u32, Bound<'_, PyAny>)> = node.optional(argument)?.unwrap_or_default();
         let last = steps.last().map(|(version, _)| *version);
-        steps
-            .into_iter()
-            .map(|(version, function)| {
-                Ok(Migration {
-                    version,
-                    function: Function::new(function.unbind()),
-                    is_last: Some(version) == last,
-                    doubts: doubts::of_node(node)?,
-                })
-            })
-            .collect()
+        let migration = |(version, function): (u32, Bound<'_, PyAny>)| Migration {
+            version,
+            function: Function::new(function.unbind()),
+            is_last: Some(version) == last,
+        };
+        Ok(steps.into_iter().map(migration).collect())
     }
 
     fn apply(&self, old: &Datum) -> Datum {
-        or_fail(self.doubts.run(|| {
-            attach(|py| {
-                let failed = |error| failed(py, error, &[("old state", old)]);
-                let new = convert::old_object(py, old).and_then(|old| self.function.bind(py).call1((old,)));
-                let encoder = if self.is_last { Ok(Encoder::default()) } else { Encoder::between_migrations(py) };
-                result_of(&mut encoder.map_err(failed)?, &new.map_err(failed)?)
-            })
+        or_fail(attach(|py| {
+            let failed = |error| failed(py, error, &[("old state", old)]);
+            let new = convert::old_object(py, old).and_then(|old| self.function.bind(py).call1((old,)));
+            let encoder = if self.is_last { Ok(Encoder::default()) } else { Encoder::between_migrations(py) };
+            result_of(&mut encoder.map_err(failed)?, &new.map_err(failed)?)
         }))
     }
 }

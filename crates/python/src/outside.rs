@@ -5,14 +5,12 @@ use std::task::Waker;
 use millpond::calls::{Call, CallFailed, Calls};
 use millpond::datum::Token;
 use millpond::{BoxError, Datum, Graph, Result};
-use millpond_connector::doubt::Doubts;
 use pyo3::prelude::*;
 use serde::{Deserialize, Serialize, Serializer};
 use tokio::sync::mpsc;
 
 use crate::arguments::Arguments;
 use crate::convert::{self, Encoder};
-use crate::doubts;
 use crate::events::Events;
 use crate::function::{Function, or_fail};
 use crate::futures::{Feed, RUNTIME, waker};
@@ -39,13 +37,12 @@ impl Serialize for Answer {
 
 /// Takes the result of an attempt.
 #[pyclass(frozen, module = "millpond._millpond")]
-pub(crate) struct Attempt(mpsc::Sender<Result<Answer, String>>, Doubts);
+pub(crate) struct Attempt(mpsc::Sender<Result<Answer, String>>);
 
 #[pymethods]
 impl Attempt {
     fn answer(&self, answer: &Bound<'_, PyAny>) {
-        let encode = || Ok(Encoder::default().datum(answer).map_err(|error| error.to_string()));
-        let answer = busy(|| self.1.run(encode)).unwrap_or_else(|refusal| Err(refusal.to_string()));
+        let answer = busy(|| Encoder::default().datum(answer).map_err(|error| error.to_string()));
         // A late result has no receiver.
         let _ = self.0.try_send(Ok(Answer(answer)));
     }
@@ -65,7 +62,7 @@ impl Drop for Cancel {
 }
 
 /// `begin` takes a request and an [`Attempt`], and returns a function that cancels it.
-async fn call(begin: Function, doubts: Doubts, request: Datum) -> Result<Answer, BoxError> {
+async fn call(begin: Function, request: Datum) -> Result<Answer, BoxError> {
     let (sender, mut receiver) = mpsc::channel(1);
     let begun = attach(|py| {
         let Ok(request) = convert::object(py, &request) else {
@@ -73,7 +70,7 @@ async fn call(begin: Function, doubts: Doubts, request: Datum) -> Result<Answer,
                 "the class of its request has changed. Keep the former one until its calls have ended".into()
             ));
         };
-        let begun = begin.bind(py).call1((request, Attempt(sender, doubts)));
+        let begun = begin.bind(py).call1((request, Attempt(sender)));
         Ok(begun.map(Bound::unbind).map_err(|error| error.to_string()))
     });
     let mut cancel = Cancel(Some(waker(begun??)));
@@ -83,10 +80,10 @@ async fn call(begin: Function, doubts: Doubts, request: Datum) -> Result<Answer,
 }
 
 fn calls(node: &Arguments<'_>) -> Result<Calls> {
-    let (wait_for_loop, doubts) = (node.function("wait_for_loop")?, doubts::of_node(node)?);
+    let wait_for_loop = node.function("wait_for_loop")?;
     // An attempt begins only when its event loop runs. Otherwise a blocked or closed loop would count against the service.
     let spawn = move |attempt: millpond::calls::Attempt| {
-        let runs = call(wait_for_loop.clone(), doubts.clone(), Datum::default());
+        let runs = call(wait_for_loop.clone(), Datum::default());
         RUNTIME.spawn(async move {
             if runs.await.is_ok() {
                 attempt.await;
@@ -107,12 +104,11 @@ fn with_result(subject: Datum, result: Result<Answer, CallFailed>) -> Datum {
 
 /// The records are pairs of a request and what it is for.
 pub(crate) fn look_up<'g>(operator: &str, records: Records<'g>, node: &Arguments<'_>) -> Result<Records<'g>> {
-    let (name, function, doubts) = (node.text("name")?, node.function("function")?, doubts::of_node(node)?);
+    let (name, function) = (node.text("name")?, node.function("function")?);
     let parts = |pair: &Datum| pair.as_pair().unwrap_or_default();
     let request = move |pair: &Datum| parts(pair).0;
     let answered = match operator {
-        "map_async" => records
-            .map_async(&name, calls(node)?, request, move |request| call(function.clone(), doubts.clone(), request)),
+        "map_async" => records.map_async(&name, calls(node)?, request, move |request| call(function.clone(), request)),
         _ => records
             .map_recorded(&name, request, move |request| or_fail(function.of_values(["request"], [&request])))
             .try_map_chunks(|chunk| {
@@ -127,12 +123,12 @@ pub(crate) fn look_up<'g>(operator: &str, records: Records<'g>, node: &Arguments
 
 /// Like `look_up`, for records with times.
 pub(crate) fn look_up_events<'g>(operator: &str, events: Events<'g>, node: &Arguments<'_>) -> Result<Events<'g>> {
-    let (name, function, doubts) = (node.text("name")?, node.function("function")?, doubts::of_node(node)?);
+    let (name, function) = (node.text("name")?, node.function("function")?);
     let (pairs, request) =
         (events.map(|pair| pair.as_pair().unwrap_or_default()), |pair: &(Datum, Datum)| pair.0.clone());
     Ok(match operator {
         "map_async" => pairs
-            .map_async(&name, calls(node)?, request, move |request| call(function.clone(), doubts.clone(), request))
+            .map_async(&name, calls(node)?, request, move |request| call(function.clone(), request))
             .map(|((_, record), result)| with_result(record, result)),
         _ => pairs
             .map_recorded(&name, request, move |request| or_fail(function.of_values(["request"], [&request])))
@@ -142,10 +138,9 @@ pub(crate) fn look_up_events<'g>(operator: &str, events: Events<'g>, node: &Argu
 
 pub(crate) fn call_after_commit<'g, K: KeyType>(pairs: Pairs<'g, K>, node: &Arguments<'_>) -> Result<Records<'g>> {
     let fields = |call: Call<K, Datum>| list(&[call.id.as_str().into(), call.key.datum(), call.request]);
-    let (function, doubts) = (node.function("function")?, doubts::of_node(node)?);
-    let outcomes = pairs.call_after_commit(&node.text("name")?, calls(node)?, move |one| {
-        call(function.clone(), doubts.clone(), fields(one))
-    });
+    let function = node.function("function")?;
+    let outcomes =
+        pairs.call_after_commit(&node.text("name")?, calls(node)?, move |one| call(function.clone(), fields(one)));
     Ok(node
         .set_flag(outcomes, "hidden", |outcomes| outcomes.hidden())?
         .map(move |(call, result)| with_result(fields(call), result)))

@@ -7,7 +7,6 @@ use millpond::source::{
     OwnedRecord, PartitionedLog, PartitionedSource, Receiver, ReceiverHandle, ReceiverSource, RecordRef, Source,
 };
 use millpond::{BoxError, Datum, ErrorKind, Result};
-use millpond_connector::doubt::Doubts;
 use pyo3::prelude::*;
 
 use crate::arguments::Arguments;
@@ -36,13 +35,9 @@ fn record((offset, value): (i64, Vec<u8>)) -> OwnedRecord {
     OwnedRecord { offset, value: Some(value), ..OwnedRecord::default() }
 }
 
-pub(crate) fn partitioned(
-    options: &Arguments<'_>,
-    doubts: Doubts,
-    decode: Decoder,
-) -> Result<impl Source<Item = Datum> + use<>> {
+pub(crate) fn partitioned(options: &Arguments<'_>, decode: Decoder) -> Result<impl Source<Item = Datum> + use<>> {
     let open = options.function("open")?;
-    let connect = move || Ok(Log(Connector::open(&open)?, doubts.clone()));
+    let connect = move || Ok(Log(Connector::open(&open)?));
     let mut source = PartitionedSource::new("python-log", connect).decode(decode);
     source = options.set_flag(source, "start_at_latest", PartitionedSource::start_at_latest)?;
     source = options.set_flag(source, "skip_malformed", PartitionedSource::skip_malformed)?;
@@ -54,7 +49,7 @@ pub(crate) fn partitioned(
     options.set_data_loss(source, "on_data_loss", PartitionedSource::on_data_loss)
 }
 
-struct Log(Connector, Doubts);
+struct Log(Connector);
 
 impl PartitionedLog for Log {
     fn partitions(&mut self) -> Result<Vec<String>> {
@@ -62,11 +57,8 @@ impl PartitionedLog for Log {
     }
 
     fn fetch(&mut self, partition: &str, from: i64, max_records: usize, wait: Duration) -> Result<Vec<OwnedRecord>> {
-        // A replay fetches in a compute task, which knows whether its batch may still be refused.
-        let doubts =
-            Some(Doubts::here()).filter(|here| here.place() == self.1.place()).unwrap_or_else(|| self.1.clone());
         let records: Vec<_> =
-            doubts.run(|| self.0.call(|log| log.call_method1("fetch", (partition, from, max_records))?.extract()))?;
+            self.0.call(|log| log.call_method1("fetch", (partition, from, max_records))?.extract())?;
         if records.is_empty() {
             std::thread::sleep(wait);
         }
@@ -78,20 +70,15 @@ impl PartitionedLog for Log {
     }
 }
 
-pub(crate) fn receiver(options: &Arguments<'_>, doubts: Doubts) -> Result<ReceiverSource<Generator>> {
-    let generator = Generator {
-        open: options.function("open")?,
-        poll_interval: options.duration("poll_interval")?,
-        doubts,
-        stop: None,
-    };
+pub(crate) fn receiver(options: &Arguments<'_>) -> Result<ReceiverSource<Generator>> {
+    let generator =
+        Generator { open: options.function("open")?, poll_interval: options.duration("poll_interval")?, stop: None };
     Ok(ReceiverSource::raw(generator).of_kind("python-receiver"))
 }
 
 pub(crate) struct Generator {
     open: Function,
     poll_interval: Duration,
-    doubts: Doubts,
     /// Dropping it ends the pause between two calls.
     stop: Option<crossbeam_channel::Sender<()>>,
 }
@@ -102,10 +89,9 @@ impl Receiver for Generator {
     fn on_start(&mut self, handle: ReceiverHandle<OwnedRecord>) {
         let (open, pause, (stop, stopped)) = (self.open.clone(), self.poll_interval, crossbeam_channel::bounded(0));
         self.stop = Some(stop);
-        let doubts = self.doubts.clone();
         handle.spawn("python receiver", move |handle| {
             while !handle.is_stopped() {
-                match receive(&open, &doubts, handle) {
+                match receive(&open, handle) {
                     Ok(()) => drop(stopped.recv_timeout(pause)),
                     Err(error) if error.kind() == ErrorKind::Retry => return Err(error),
                     Err(error) if error.kind() == ErrorKind::Stopped => break,
@@ -123,14 +109,14 @@ impl Receiver for Generator {
 }
 
 /// Runs one call of the user's function.
-fn receive(open: &Function, doubts: &Doubts, handle: &ReceiverHandle<OwnedRecord>) -> Result<()> {
+fn receive(open: &Function, handle: &ReceiverHandle<OwnedRecord>) -> Result<()> {
     let groups = Connector::open(open)?;
     let next = || {
         let position = handle.last_position();
         groups.call(|groups| groups.call_method1("after", (position,))?.extract::<Option<(Vec<Vec<u8>>, Vec<u8>)>>())
     };
     while !handle.is_stopped()
-        && let Some((values, position)) = doubts.run(next)?
+        && let Some((values, position)) = next()?
         && !handle.is_stopped()
     {
         let records: Vec<_> = (0..).zip(values).map(record).collect();

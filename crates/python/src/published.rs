@@ -7,20 +7,18 @@ use std::sync::{Arc, PoisonError, RwLock};
 
 use millpond::datum::{DEPTH_LIMIT, Reader, Token, Writer};
 use millpond::{Datum, Error, ErrorKind, Result};
-use millpond_connector::doubt::{Doubt, Doubts};
-use millpond_connector::json::{check_nan, may_have_nan};
-use millpond_connector::rules::Rules;
 use pyo3::prelude::*;
 use serde::Serialize;
 use serde_json::ser::{Formatter, Serializer};
 
 use crate::convert::{self, Encoder};
+use crate::details;
 use crate::function::{failed, raised};
 use crate::gil::attach;
-use crate::{details, doubts, graph};
 
 /// The name of a record with the JSON that a class has written for itself.
 const OWN_JSON: &str = "json";
+const DURATION: Token<'_> = Token::Record("timedelta");
 
 pub(crate) struct Publisher {
     /// The name of a table in `millpond._publish`.
@@ -36,7 +34,7 @@ pub(crate) enum Target {
     Values,
     /// The parser of a source, which takes the names of members.
     Parser,
-    /// Annotations, by which an enum is text.
+    /// Annotations. A column of text keeps the names of an `IntEnum`.
     Columns,
     /// A schema, which gets both forms of a member, and both names of a field.
     Schema,
@@ -46,12 +44,9 @@ pub(crate) enum Target {
 #[derive(FromPyObject)]
 struct Class {
     has_say: bool,
-    needs_own_json: bool,
+    has_new_form: bool,
     values: HashMap<String, Vec<u8>>,
     is_int_enum: bool,
-    reads_seconds: bool,
-    needs_own_json_in_cell: bool,
-    writes_itself: bool,
     aliases: Option<String>,
 }
 
@@ -71,29 +66,37 @@ impl Publisher {
         {
             value = self.with_members(&value)?;
         }
-        if Rules::of_batch() > Rules::First {
-            let mut writer = Writer::default();
-            for_readers(&mut value.reader(), &mut writer, 0)?;
-            value = writer.finish();
-        }
-        Ok(value)
+        let mut writer = Writer::default();
+        for_readers(&mut value.reader(), &mut writer, 0, self.objects_around_text())?;
+        Ok(writer.finish())
     }
 
-    /// Returns whether a member could be written as its value instead of its name.
-    fn takes_value(&self, class: &Class, value: &[u8]) -> bool {
-        match self.target {
-            Target::Parser => false,
-            Target::Columns => str::from_utf8(value).is_ok(),
-            Target::Values | Target::Schema => str::from_utf8(value).is_ok() || class.is_int_enum,
+    /// Returns in how many objects a duration must be to become text. Columns and schemas have types for durations.
+    fn objects_around_text(&self) -> usize {
+        match self.writers {
+            "ROWS" => usize::MAX,
+            // The row, and a document in one of its cells.
+            "COLUMNS" => 2,
+            _ => 0,
         }
+    }
+
+    /// Returns whether a member is written as its value instead of its name.
+    fn takes_value(&self, class: &Class, value: &[u8]) -> bool {
+        self.target != Target::Parser && (str::from_utf8(value).is_ok() || class.is_int_enum)
+    }
+
+    fn changes_members(&self, class: &Class) -> bool {
+        !(class.is_int_enum && self.target == Target::Columns)
+            && class.values.values().any(|value| self.takes_value(class, value))
     }
 
     /// Replaces the members of enums by their names or their values. For a schema, the other one becomes the details.
     fn with_members(&self, value: &Datum) -> Result<Datum> {
         let (mut from, mut to) = (value.reader(), Writer::default());
         while let Ok(token) = from.token() {
-            let (names, class) = match token {
-                Token::Record(names) if names.contains(':') => (names, self.class(names)?),
+            let class = match token {
+                Token::Record(names) if names.contains(':') => self.class(names)?,
                 _ => {
                     to.token(token);
                     continue;
@@ -104,12 +107,8 @@ impl Publisher {
                 && let Some(value) = class.values.get(name)
             {
                 (written, other) = (Some(from.datum()?), Some(Datum::from_bytes(value)));
-                match of_class(names) {
-                    _ if !self.takes_value(&class, value) => {}
-                    (doubts, _) if doubts.prevents(Doubt::ENUM_BY_NAME) => std::mem::swap(&mut written, &mut other),
-                    (doubts, class) => {
-                        doubts.note(Doubt::ENUM_BY_NAME, 1, format_args!("a member of {class} is written as its name"))
-                    }
+                if self.takes_value(&class, value) {
+                    std::mem::swap(&mut written, &mut other);
                 }
             }
             if let Some(other) = other.filter(|_| self.target == Target::Schema) {
@@ -124,49 +123,42 @@ impl Publisher {
         Ok(to.finish())
     }
 
-    /// Keeps the edition from changing a key of the sink.
-    pub(crate) fn check_key(&self, key: &Datum) -> Result<()> {
-        for names in key.records().filter(|names| is_member(names)) {
-            let (class, (doubts, name)) = (self.class(names)?, of_class(names));
-            if class.values.values().any(|value| self.takes_value(&class, value))
-                && (doubts.prevents(Doubt::ENUM_BY_NAME) || !doubts.prevents(Doubt::ENUM_IN_KEY))
-            {
-                doubts.raise(Doubt::ENUM_IN_KEY, 1, format_args!("a member of {name} may be part of a key"))?;
-            }
+    /// Refuses a key that the sink may have stored in another form, because its rows would no longer be replaced.
+    ///
+    /// Call it for a directory that an earlier release has run. With `has_names`, that release wrote the names of members.
+    pub(crate) fn check_key(&self, key: &Datum, has_names: bool) -> Result<()> {
+        for names in key.records() {
+            let name = names.split([':', '\0']).nth(1).filter(|_| names.contains(':'));
+            let (before, now, way_out) = match (name, name.map(|_| self.class(names)).transpose()?) {
+                (_, None) if names == "timedelta" && self.objects_around_text() == 0 => {
+                    ("microseconds", "ISO 8601", "`span // timedelta(microseconds=1)`")
+                }
+                (_, Some(class)) if has_names && self.changes_members(&class) => {
+                    ("the name of a member", "its value", "`.name` or `.value`")
+                }
+                (_, Some(class)) if class.has_new_form => ("its plain fields", "the form of its class", "a dict"),
+                _ => continue,
+            };
+            return Err(Error::configuration(format!(
+                "a key of the sink has a {}. Existing rows may have {before}, but new ones would get {now}, and so would not \
+                 replace them. Put {way_out} into the key",
+                name.unwrap_or(names)
+            )));
         }
         Ok(())
     }
 
     fn ask_classes<'a>(&self, value: &'a Datum) -> Result<Cow<'a, Datum>> {
-        let (mut has_say, mut in_cells) = (false, HashMap::new());
+        let mut has_say = false;
         for names in value.records().filter(|names| names.contains(':')) {
-            let class = self.class(names)?;
-            has_say |= class.has_say;
-            if class.reads_seconds {
-                let (doubts, name) = of_class(names);
-                doubts.raise(
-                    Doubt::DURATION_AS_NUMBER,
-                    1,
-                    format_args!("{name} would read its microseconds as seconds"),
-                )?;
-            }
-            let mut is_in_cell = || *in_cells.entry(names).or_insert_with(|| is_in_cell(value, names));
-            if class.needs_own_json || class.needs_own_json_in_cell && is_in_cell() {
-                let (doubts, name) = of_class(names);
-                let detail = "cannot read the JSON that the sink writes for it, because it has its own form for fields, tags, \
-                              values, durations or bytes";
-                doubts.raise(Doubt::NEEDS_OWN_JSON, 1, format_args!("{name} {detail}"))?;
-            } else if class.writes_itself {
-                let (doubts, name) = of_class(names);
-                doubts.raise(Doubt::IGNORED_SERIALIZER, 1, format_args!("{name} has a tag or a serializer"))?;
-            }
+            has_say |= self.class(names)?.has_say;
         }
         if !has_say {
             return Ok(Cow::Borrowed(value));
         }
         self.with_writers(|writers| {
-            let object = convert::object(writers.py(), value)?;
-            Encoder::with(writers).datum(&object).map(Cow::Owned)
+            let row = writers.call_method1("row", (convert::object(writers.py(), value)?,))?;
+            Encoder::with(writers).datum(&row).map(Cow::Owned)
         })
     }
 
@@ -188,28 +180,27 @@ impl Publisher {
     }
 }
 
-/// Returns whether a row has a record with these names inside one of its cells.
-fn is_in_cell(row: &Datum, names: &str) -> bool {
-    let parts = graph::parts(row);
-    match row.reader().token() {
-        Ok(details::DETAILED) => parts.last().is_some_and(|row| is_in_cell(row, names)),
-        Ok(Token::Tuple(_)) => parts.iter().any(|part| is_in_cell(part, names)),
-        _ => parts.iter().any(|cell| cell.records().any(|other| other == names)),
-    }
-}
-
-/// Copies a value. A time loses the name of its zone, which RFC 3339 lacks, and keys such as dates become names.
-fn for_readers(from: &mut Reader<'_>, to: &mut Writer, depth: usize) -> Result<()> {
+/// Copies a value. A time loses the name of its zone, which RFC 3339 lacks, and keys such as dates become names. A duration becomes
+/// text if at least `objects` records and maps are around it.
+fn for_readers(from: &mut Reader<'_>, to: &mut Writer, depth: usize, objects: usize) -> Result<()> {
     // A key may be next to the value.
     if depth > DEPTH_LIMIT + 1 {
         return Err(Error::new(ErrorKind::Program, format!("a record has more than {DEPTH_LIMIT} levels")));
     }
     let token = from.token()?;
+    if token == DURATION && objects == 0 {
+        to.token(Token::Text(&duration_text(micros(from)?)));
+        return Ok(());
+    }
     to.token(token);
+    let objects = objects.saturating_sub(matches!(token, Token::Map(_) | Token::Record(_)).into());
     for part in 0..token.parts() {
         let mut ahead = from.clone();
         let plain = match token {
-            Token::Map(_) if part % 2 == 0 => plain_form(ahead.token()?, &mut ahead),
+            Token::Map(_) if part % 2 == 0 => match ahead.token()? {
+                key if key == DURATION && objects == 0 => None,
+                key => plain_form(key, &mut ahead),
+            },
             Token::Record("datetime") => plain_form(token, &mut ahead),
             _ => None,
         };
@@ -218,10 +209,32 @@ fn for_readers(from: &mut Reader<'_>, to: &mut Writer, depth: usize) -> Result<(
                 to.token(plain);
                 *from = ahead;
             }
-            None => for_readers(from, to, depth + 1)?,
+            None => for_readers(from, to, depth + 1, objects)?,
         }
     }
     Ok(())
+}
+
+/// Reads the part of a duration. One of more than 292,000 years has a long integer.
+fn micros(from: &mut Reader<'_>) -> Result<i128> {
+    Ok(match from.token()? {
+        Token::Int(micros) => micros.into(),
+        _ => from.datum()?.as_str().and_then(|digits| digits.parse().ok()).unwrap_or_default(),
+    })
+}
+
+/// Returns a duration in ISO 8601, such as `P1DT1.5S`.
+fn duration_text(micros: i128) -> String {
+    const DAY: u128 = 86_400_000_000;
+    let (sign, days, rest) =
+        (if micros < 0 { "-" } else { "" }, micros.unsigned_abs() / DAY, micros.unsigned_abs() % DAY);
+    let seconds = format!("{}.{:06}", rest / 1_000_000, rest % 1_000_000);
+    let seconds = seconds.trim_end_matches('0').trim_end_matches('.');
+    match (days, rest) {
+        (0, _) => format!("{sign}PT{seconds}S"),
+        (_, 0) => format!("{sign}P{days}D"),
+        _ => format!("{sign}P{days}DT{seconds}S"),
+    }
 }
 
 /// Returns the text or the integer that stands for a record, if there is one.
@@ -236,14 +249,8 @@ fn plain_form<'a>(record: Token<'_>, parts: &mut Reader<'a>) -> Option<Token<'a>
 
 /// Returns the JSON of a published value.
 pub(crate) fn to_json(value: &Datum) -> Result<Vec<u8>> {
-    let is_verbatim = |names: &str| names == OWN_JSON || names == "int" && Rules::of_batch() > Rules::First;
+    let is_verbatim = |names: &str| names == OWN_JSON || names == "int";
     let refused = |error| Error::new(ErrorKind::Program, "cannot encode a record as JSON").with_source(error);
-    let mut reader = value.reader();
-    let mut tokens = std::iter::from_fn(|| reader.token().ok());
-    check_nan(
-        may_have_nan(value.as_bytes())
-            && tokens.any(|token| matches!(token, Token::Float(number) if !number.is_finite())),
-    )?;
     if !value.records().any(is_verbatim) {
         return serde_json::to_vec(value).map_err(refused);
     }
@@ -271,23 +278,14 @@ impl Formatter for VerbatimBytes {
     }
 }
 
-/// Returns a value as the sinks write it in JSON, or as a test feeds it to a source. It raises no doubt.
+/// Returns a value as the sinks write it in JSON, or as a test feeds it to a source.
 #[pyfunction]
 #[pyo3(signature = (value, is_fed = false))]
 pub(crate) fn json(value: &Bound<'_, PyAny>, is_fed: bool) -> PyResult<String> {
-    let json = || {
-        let (publisher, stored) =
-            (Publisher::new(if is_fed { "FED" } else { "FIELDS" }, Target::Values), Encoder::default().datum(value)?);
-        let json = publisher.form_of(&stored).and_then(|value| to_json(&value));
-        Ok(String::from_utf8(json.map_err(|error| raised(value.py(), &error))?)?)
-    };
-    doubts::deferred(json).0
-}
-
-/// Returns the doubts of a class at this place, and its name.
-fn of_class(names: &str) -> (Doubts, &str) {
-    let name = names.split([':', '\0']).nth(1).unwrap_or(names);
-    (Doubts::here().part(name), name)
+    let (publisher, stored) =
+        (Publisher::new(if is_fed { "FED" } else { "FIELDS" }, Target::Values), Encoder::default().datum(value)?);
+    let json = publisher.form_of(&stored).and_then(|value| to_json(&value));
+    Ok(String::from_utf8(json.map_err(|error| raised(value.py(), &error))?)?)
 }
 
 /// Returns whether a record can be the member of an enum: it has a class, and no fields.

@@ -5,7 +5,6 @@ use std::time::Duration;
 
 use millpond::source::{self, Asker};
 use millpond::{Datum, Error, ErrorKind, Graph, Result};
-use millpond_connector::doubt::Doubts;
 use pyo3::prelude::*;
 
 use crate::arguments::{Arguments, unknown};
@@ -16,7 +15,7 @@ use crate::graph::Records;
 
 use crate::state::Get;
 
-type Connection = Option<(Asker<Datum, Datum>, Doubts, Option<source::Through<(String, Datum)>>)>;
+type Connection = Option<(Asker<Datum, Datum>, Option<source::Through<(String, Datum)>>)>;
 
 #[pyclass(frozen, module = "millpond._millpond")]
 pub(crate) struct Requests(DroppedDetached<Mutex<Connection>>);
@@ -24,16 +23,15 @@ pub(crate) struct Requests(DroppedDetached<Mutex<Connection>>);
 /// Returns the pairs of id and request.
 pub(crate) fn add<'g>(graph: &Graph<'g>, name: &str, arguments: &Arguments<'_>) -> Result<Records<'g>> {
     let (asker, source) = source::requests(arguments.duration("id_retention")?);
-    let (requests, doubts) = (arguments.get::<Bound<'_, Requests>>("channel")?, Doubts::here().at(name));
+    let requests = arguments.get::<Bound<'_, Requests>>("channel")?;
     let pairs = match arguments.part("through")? {
         None => {
-            *requests.get().lock() = Some((asker, doubts, None));
+            *requests.get().lock() = Some((asker, None));
             graph.source(name, source)
         }
         Some(topic) => {
             let topic = crate::connection::topic(&topic)?;
-            let through =
-                requests.get().lock().get_or_insert_with(|| (asker, doubts, Some(source.through(topic)))).2.clone();
+            let through = requests.get().lock().get_or_insert_with(|| (asker, Some(source.through(topic)))).1.clone();
             graph.source(name, through.ok_or_else(|| unknown("through"))?)
         }
     };
@@ -81,9 +79,9 @@ impl Requests {
         let py = request.py();
         let not_started =
             || Error::configuration("nothing reads these requests: pass them to source(), and call start() first");
-        let connection = self.lock().as_ref().map(|(asker, doubts, _)| (asker.clone(), doubts.clone()));
-        let (asker, doubts) = connection.ok_or_else(|| raised(py, &not_started()))?;
-        let request = doubts.run(|| Ok(Encoder::default().datum(request))).map_err(|error| raised(py, &error))??;
+        let asker = self.lock().as_ref().map(|(asker, _)| asker.clone());
+        let asker = asker.ok_or_else(|| raised(py, &not_started()))?;
+        let request = Encoder::default().datum(request)?;
         Ok(Get::new(Box::pin(asker.ask(id, request, timeout_ms.map_or(Duration::MAX, Duration::from_millis)))))
     }
 }

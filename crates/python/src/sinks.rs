@@ -1,6 +1,7 @@
 //! The sinks that Python can name, and how records become their keys and values.
 
 use std::borrow::Cow;
+use std::sync::OnceLock;
 
 use millpond::datum::Token;
 use millpond::kafka::{KafkaSink, Partitioner};
@@ -8,9 +9,12 @@ use millpond::objects::{ObjectSink, Parquet};
 use millpond::postgres::{PostgresSink, Rows};
 use millpond::sink::{CsvCells, Encode, Encoded, FileSink, IntoSink, Mirror, RecordWriter, Records, Sink, ValueOnly};
 use millpond::{BatchTime, Datum, Error, Result};
+use pyo3::prelude::*;
 
 use crate::arguments::{Arguments, unknown};
 use crate::events;
+use crate::function::failed;
+use crate::gil::attach;
 use crate::graph::Stream;
 use crate::kafka_output::{Whole, is_output};
 use crate::own_sink::OwnSink;
@@ -32,21 +36,11 @@ pub(crate) fn add(stream: Stream<'_>, node: &Arguments<'_>, is_test: bool) -> Re
         _ if sink.part("value_format")?.or(sink.part("key_format")?).is_some() => Target::Schema,
         _ => Target::Values,
     };
-    let by_fields = (target == Target::Schema && sink.flag("own_json")?).then(|| Publisher::new("ROWS", target));
     let upsert = sink.optional("upsert")?;
-    let publisher = Publisher::new(
-        match format {
-            Format::Csv => "CELLS",
-            Format::Rows { .. } if target == Target::Values => "COLUMNS",
-            Format::Rows { .. } => "ROWS",
-            _ if sink.flag("own_json")? => "OWN_JSON",
-            _ if sink.part("value_format")?.is_some() => "ROWS",
-            _ => "FIELDS",
-        },
-        target,
-    );
     let (batch_header, is_mirror, deletes) =
         (sink.optional("batch_header")?, sink.flag("mirror")?, sink.flag("deletes")?);
+    let (own_json, has_value_schema) = (sink.flag("own_json")?, sink.part("value_format")?.is_some());
+    let has_key_schema = sink.part("key_format")?.is_some();
     let (sink, whole, columns) = match &*sink.text("kind")? {
         "kafka" => {
             Whole::of(&sink, kafka(&sink)?).map(|(kafka, whole)| (AnySink(kafka.into_sink()), Some(whole), None))?
@@ -56,8 +50,31 @@ pub(crate) fn add(stream: Stream<'_>, node: &Arguments<'_>, is_test: bool) -> Re
         }
         _ => (connect(&sink, format)?, None, None),
     };
-    let encoder =
-        Encoder { format, whole, columns, publisher, by_fields, upsert, batch_header, is_mirror, deletes, is_test };
+    let takes_json = whole.as_ref().is_none_or(|whole| whole.takes_json);
+    let writers = match format {
+        Format::Csv => "CELLS",
+        Format::Rows { .. } if target == Target::Values => "COLUMNS",
+        Format::Rows { .. } => "ROWS",
+        _ if own_json => "OWN_JSON",
+        _ if has_value_schema && !takes_json => "ROWS",
+        _ => "FIELDS",
+    };
+    let publisher = Publisher::new(writers, target);
+    let by_fields = (writers != "ROWS" && (has_key_schema || !takes_json)).then(|| Publisher::new("ROWS", target));
+    let past = Past { opening: node.optional("opening")?, known: OnceLock::new() };
+    let encoder = Encoder {
+        past,
+        format,
+        whole,
+        columns,
+        publisher,
+        by_fields,
+        upsert,
+        batch_header,
+        is_mirror,
+        deletes,
+        is_test,
+    };
     // A test also keeps each record as a value of `serde_json`, which has no long integers.
     let as_bytes = |record: Datum| Datum::from(Token::Bytes(record.as_bytes()));
     let stream = match stream {
@@ -91,7 +108,8 @@ fn connect(sink: &Arguments<'_>, format: Format) -> Result<AnySink> {
     Ok(AnySink(match sink.text("kind")?.as_str() {
         "files" => match (object_files(sink)?, format) {
             (None, Format::Text) => {
-                local(sink.set_flag(FileSink::text(sink.text("path")?), "escape", FileSink::escape)?, sink)?.into_sink()
+                let text = sink.set_flag(FileSink::text(sink.text("path")?), "escape", FileSink::escape)?;
+                local(sink.set_flag(text, "exact", FileSink::exact)?, sink)?.into_sink()
             }
             (None, Format::Csv) => {
                 let csv =
@@ -102,7 +120,8 @@ fn connect(sink: &Arguments<'_>, format: Format) -> Result<AnySink> {
             }
             (None, _) => local(FileSink::json(sink.text("path")?), sink)?.into_sink(),
             (Some(files), Format::Text) => {
-                objects(sink.set_flag(ObjectSink::text(files), "escape", ObjectSink::escape)?, sink)?.into_sink()
+                let text = sink.set_flag(ObjectSink::text(files), "escape", ObjectSink::escape)?;
+                objects(sink.set_flag(text, "exact", ObjectSink::exact)?, sink)?.into_sink()
             }
             (Some(files), Format::Csv) => {
                 let csv = ObjectSink::csv(files)
@@ -116,6 +135,7 @@ fn connect(sink: &Arguments<'_>, format: Format) -> Result<AnySink> {
         "postgres" => {
             let table = PostgresSink::to(sink.text("connection")?, sink.text("table")?);
             let table = sink.set::<_, Vec<String>>(table, "upsert", PostgresSink::upsert)?;
+            let table = sink.set_flag(table, "patches", PostgresSink::patches)?;
             let table = sink.set::<_, Vec<String>>(table, "columns", PostgresSink::columns)?;
             let table = sink.set::<_, Vec<String>>(table, "optional_columns", PostgresSink::optional_columns)?;
             let table = sink.set::<_, String>(table, "root_certificate", PostgresSink::root_certificate)?;
@@ -176,7 +196,36 @@ enum Format {
     Datum,
 }
 
+/// Knows whether the sink may have keys in other forms than today's.
+struct Past {
+    /// A `millpond._opening.Opening`.
+    opening: Option<Py<PyAny>>,
+    known: OnceLock<[bool; 2]>,
+}
+
+impl Past {
+    fn ask(&self, method: &str) -> Result<bool> {
+        let Some(opening) = &self.opening else { return Ok(false) };
+        attach(|py| {
+            opening
+                .call_method0(py, method)
+                .and_then(|answer| answer.is_truthy(py))
+                .map_err(|error| failed(py, error, &[]))
+        })
+    }
+
+    /// Returns whether the directory is inherited, and whether it has older rows.
+    fn known(&self) -> Result<[bool; 2]> {
+        if let Some(known) = self.known.get() {
+            return Ok(*known);
+        }
+        let known = [self.ask("is_inherited")?, self.ask("has_older_rows")?];
+        Ok(*self.known.get_or_init(|| known))
+    }
+}
+
 struct Encoder {
+    past: Past,
     format: Format,
     whole: Option<Whole>,
     columns: Option<Parquet<Datum>>,
@@ -200,6 +249,15 @@ impl Encode<Datum, ValueOnly> for Encoder {
 }
 
 impl Encoder {
+    fn check_keys(&self, record: &Datum) -> Result<()> {
+        let [is_inherited, has_older_rows] = self.past.known()?;
+        if !is_inherited && !has_older_rows {
+            return Ok(());
+        }
+        let checked = self.keys_of(record)?.iter().try_for_each(|key| self.publisher.check_key(key, has_older_rows));
+        checked.or_else(|error| if self.past.ask("is_replay")? { Ok(()) } else { Err(error) })
+    }
+
     /// Returns the parts of a record that may be in the key of the sink.
     fn keys_of(&self, record: &Datum) -> Result<Vec<Datum>> {
         let record = &*crate::details::without(record);
@@ -237,13 +295,11 @@ impl Encoder {
         let pair = if self.is_mirror || self.deletes { record.as_pair() } else { None };
         out.is_removal = pair.as_ref().is_some_and(|(_, second)| second.is_null());
         let record = pair.as_ref().filter(|_| self.is_mirror).map_or(record, |(first, _)| first);
-        if (self.whole.is_some() || self.upsert.is_some() || self.is_mirror) && record.records().any(is_member) {
-            self.keys_of(record)?.iter().try_for_each(|key| self.publisher.check_key(key))?;
+        if (self.whole.is_some() || self.upsert.is_some() || self.is_mirror) && record.records().next().is_some() {
+            self.check_keys(record)?;
         }
         match (self.write_as(&self.publisher, record, batch, out), &self.by_fields) {
-            (Err(_), Some(by_fields)) if self.whole.as_ref().is_some_and(|whole| !whole.takes_json) => {
-                self.write_as(by_fields, record, batch, out)
-            }
+            (Err(_), Some(by_fields)) => self.write_as(by_fields, record, batch, out),
             (outcome, _) => outcome,
         }
     }

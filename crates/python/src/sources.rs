@@ -13,8 +13,7 @@ use crate::arguments::{Arguments, unknown};
 use crate::columns::Rows;
 use crate::convert::Encoder;
 use crate::documents::{self, Decode};
-use crate::doubts::{self, Deferred};
-use crate::function::{or_fail, raised};
+use crate::function::raised;
 use crate::graph::{Stream, compose};
 use crate::keys::{self, KeyType};
 use crate::{files, own_sources, receivers};
@@ -43,13 +42,9 @@ pub(crate) fn add<'g>(graph: &Graph<'g>, node: &Arguments<'_>) -> Result<Stream<
     Ok(Stream::Records(match source.text("kind")?.as_str() {
         "files" => graph.source(&name, files::source(node, &source, decode)?),
         "kafka" => return crate::kafka_input::add(graph, node, &source, kafka(&source)?, decode),
-        "partitioned" => graph.source(
-            &name,
-            own_sources::partitioned(&source, doubts::of_node(node)?, own_sources::decoder(node, decode)?)?,
-        ),
+        "partitioned" => graph.source(&name, own_sources::partitioned(&source, own_sources::decoder(node, decode)?)?),
         "receiver" => {
-            let receiver =
-                own_sources::receiver(&source, doubts::of_node(node)?)?.decode(own_sources::decoder(node, decode)?);
+            let receiver = own_sources::receiver(&source)?.decode(own_sources::decoder(node, decode)?);
             receivers::add(graph, &name, &source, receiver)?
         }
         "postgres" => crate::changes::add(graph, &name, &source)?,
@@ -121,8 +116,7 @@ pub(crate) struct Queue(source::Queue<Piece>);
 
 #[derive(Clone)]
 pub(crate) enum Piece {
-    /// The task that reads them raises the doubts about their encoding, because a push can precede the start.
-    Records(Arc<[Datum]>, Arc<[Deferred]>),
+    Records(Arc<[Datum]>),
     /// The task that reads them converts them.
     Rows(Rows),
 }
@@ -146,10 +140,7 @@ impl Piece {
 
     pub(crate) fn append_to(self, records: &mut Vec<Datum>) {
         match self {
-            Piece::Records(piece, deferred) => {
-                or_fail(doubts::raise_all(&doubts::here(), &deferred));
-                records.extend_from_slice(&piece);
-            }
+            Piece::Records(piece) => records.extend_from_slice(&piece),
             Piece::Rows(rows) => rows.append_to(records),
         }
     }
@@ -164,11 +155,9 @@ impl Queue {
 
     fn push(&self, records: Vec<Bound<'_, PyAny>>) -> PyResult<()> {
         let mut encoder = Encoder::default();
-        let pieces = records.chunks(PIECE_RECORDS).map(|piece| {
-            let (piece, deferred) =
-                doubts::deferred(|| piece.iter().map(|record| encoder.datum(record)).collect::<PyResult<_>>());
-            Ok(Piece::Records(piece?, deferred.into()))
-        });
+        let pieces = records
+            .chunks(PIECE_RECORDS)
+            .map(|piece| piece.iter().map(|record| encoder.datum(record)).collect::<PyResult<_>>().map(Piece::Records));
         self.0.push(pieces.collect::<PyResult<_>>()?);
         Ok(())
     }

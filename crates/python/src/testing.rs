@@ -1,19 +1,16 @@
 //! What `millpond.testing` puts in place of the clock, the sources and the sinks. It outlives the crashes of a test.
 
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use millpond::source::FedRecord;
 use millpond::{Builder, Datum};
-use millpond_connector::doubt::Doubts;
 use millpond_engine::testing::{Feed, TestHooks};
 use millpond_testkit::{Collection, ManualClock};
 use pyo3::prelude::*;
 use pyo3::types::PyList;
 
 use crate::convert;
-use crate::doubts::{self, Deferred};
-use crate::function::raised;
 
 /// A key or a value.
 type Part = Option<Vec<u8>>;
@@ -23,15 +20,9 @@ pub(crate) struct Rig {
     clock: Arc<ManualClock>,
     feed: Feed,
     collection: Collection,
-    /// Those of the newest start.
-    doubts: Mutex<Doubts>,
 }
 
 impl Rig {
-    pub(crate) fn report_to(&self, doubts: Doubts) {
-        *self.doubts.lock().unwrap_or_else(PoisonError::into_inner) = doubts;
-    }
-
     pub(crate) fn attach(&self, builder: Builder) -> Builder {
         let collection = self.collection.clone();
         let hooks = TestHooks {
@@ -47,12 +38,7 @@ impl Rig {
 impl Rig {
     #[new]
     fn new(start_ms: u64) -> Self {
-        Rig {
-            clock: Arc::new(ManualClock::at_ms(start_ms)),
-            feed: Feed::new(),
-            collection: Collection::new(),
-            doubts: Mutex::default(),
-        }
+        Rig { clock: Arc::new(ManualClock::at_ms(start_ms)), feed: Feed::new(), collection: Collection::new() }
     }
 
     fn set_reachable(&self, source: &str, is_reachable: bool) {
@@ -63,12 +49,6 @@ impl Rig {
     fn feed(&self, source: &str, records: Vec<(Part, Part, u64)>) {
         self.feed
             .feed(source, records.into_iter().map(|(key, value, timestamp_ms)| FedRecord { key, value, timestamp_ms }));
-    }
-
-    /// Raises the doubts about the records that a source was fed.
-    fn raise_doubts(&self, py: Python<'_>, source: &str, deferred: Vec<Deferred>) -> PyResult<()> {
-        let of_source = self.doubts.lock().unwrap_or_else(PoisonError::into_inner).at(source);
-        doubts::raise_all(&of_source, &deferred).map_err(|error| raised(py, &error))
     }
 
     fn advance(&self, py: Python<'_>, ms: u64) {

@@ -4,10 +4,17 @@ import dataclasses
 import json
 import traceback
 from datetime import datetime
+from decimal import Decimal
+from typing import Annotated, Literal
+from uuid import UUID
 
 import millpond as mp
+import msgspec
+import pydantic
 import pytest
 from conftest import until
+from ordinary import Status
+from parsers.documents import model, record, struct
 from pipelines import collect, outputs, source
 
 
@@ -15,12 +22,13 @@ def parse(line):
     return int(line)
 
 
-def test_an_exception_shows_the_record_the_users_line_and_the_way_out(pond):
+def test_an_exception_shows_the_users_line_and_the_way_out_but_not_the_record(pond):
     test = pond(lambda app: collect(source(app).map(str.strip).map(parse)))
     with pytest.raises(mp.TaskFailed) as raised:
         test.feed("in", ["1", " two "]).tick()
-    for part in ["ValueError: invalid literal", "record: 'two'", "in parse: return int(line)", ".split_errors()", "batch 1000"]:
+    for part in ["ValueError: invalid literal", "in parse: return int(line)", ".split_errors()", "batch 1000"]:
         assert part in str(raised.value)
+    assert "record: " not in str(raised.value)
     assert isinstance(raised.value.__cause__, ValueError)
     assert traceback.extract_tb(raised.value.__traceback__)[-1].line == "return int(line)"
     assert test.output("out") == []
@@ -97,8 +105,8 @@ def test_a_generator_that_fails_half_way_leaves_nothing():
         (lambda s: s.map(lambda _: next(iter([]))), [1], "StopIteration"),
         (lambda s: s.map(lambda _: object()), [1], "type object cannot be encoded"),
         (lambda s: s.map(lambda _: "\ud800"), [1], "surrogates"),
-        (lambda s: s.group_by_key(), ["word"], 'the record "word" is not a tuple of a key and a value'),
-        (lambda s: s.running_count("c", key_type=int), [True], "the key true is no int"),
+        (lambda s: s.group_by_key(), ["word"], "a record of the type str is not a tuple of a key and a value"),
+        (lambda s: s.running_count("c", key_type=int), [True], "a key of the type bool is no int"),
         (lambda s: s.running_count("c", key_type=int), [2**63], "is no int of 64 bits"),
         (lambda s: s.running_count("c"), [float("nan")], "cannot be a key"),
         (lambda s: s.running_count("c"), [[1]], "Use a tuple"),
@@ -107,9 +115,9 @@ def test_a_generator_that_fails_half_way_leaves_nothing():
         (
             lambda s: s.update_active_by_key("s", lambda new, old: old + 1),
             [("a", 5)],
-            r"key: 'a'\n  values: \[5\]\n  state: None",
+            r"unsupported operand.*\n  File",
         ),
-        (lambda s: s.reduce_by_key_and_window("w", lambda a, b: a / 0, 1, 1), [("a", 1), ("a", 2)], "first: 1\n  second: 2"),
+        (lambda s: s.reduce_by_key_and_window("w", lambda a, b: a / 0, 1, 1), [("a", 1), ("a", 2)], "division by zero\n  File"),
     ],
 )
 def test_what_does_not_fit_fails_its_batch_and_is_named(operator, records, message):
@@ -135,7 +143,7 @@ def test_json_is_checked_against_the_annotations_of_its_class(pond):
     good = {"id": 1, "at": "2026-12-25T10:00:00Z", "items": [["tea", 2]], "unknown": 0}
     test = pond(build).feed("in", [good, good | {"id": "1"}, "[]"]).tick()
     assert test.output("out") == [Order(1, datetime.fromisoformat("2026-12-25T10:00+00:00"), [("tea", 2.0)])]
-    assert test.output("failed")[0] == "TypeError: Order.id must be int, but it is '1'"
+    assert test.output("failed")[0] == "TypeError: Order.id must be int, but it is of the type str"
     assert test.output("failed")[1].startswith("TypeError: the record must be Order(id: int")
 
 
@@ -154,3 +162,33 @@ def test_an_annotation_that_cannot_be_resolved_is_refused_and_hides_no_other(tmp
     assert mp._types.hints(Event) == {"at": datetime}
     with pytest.raises(TypeError, match="Event.kind"):
         mp.StreamingContext("app", directory=tmp_path).source("in", mp.FileSource("in"), Event)
+
+
+CARD = "4111111111111111"
+
+
+@pytest.mark.parametrize("make", [record, model, struct])
+@pytest.mark.parametrize("annotation", [bool, Decimal, datetime, UUID, Status, Literal["a"], dict[str, bool], bool | list[int]])
+def test_the_error_of_a_parser_names_the_field_but_no_value(pond, make, annotation):
+    value = {CARD: CARD} if annotation == dict[str, bool] else f"#{CARD}"
+    test = pond(lambda app: collect(app.source("in", mp.FileSource("in"), make(annotation))))
+    with pytest.raises(mp.TaskFailed, match=r"\bk\b") as raised:
+        test.feed("in", [{"k": value}]).tick()
+    assert CARD not in "".join(traceback.format_exception(raised.value))
+
+
+def tagged(name):
+    return pydantic.create_model(name, k=(Literal[name], ...))
+
+
+@pytest.mark.parametrize(
+    "annotation",
+    [
+        Annotated[tagged("A") | tagged("B"), pydantic.Field(discriminator="k")],
+        msgspec.defstruct("A", [], tag=True, tag_field="k") | msgspec.defstruct("B", [], tag=True, tag_field="k"),
+    ],
+)
+def test_an_unknown_tag_stays_out_of_the_error(pond, annotation):
+    test = pond(lambda app: collect(app.source("in", mp.FileSource("in"), annotation).split_errors()[1]))
+    [failed] = test.feed("in", [{"k": CARD}]).tick().output("out")
+    assert "k" in failed.error and CARD not in failed.error + failed.traceback

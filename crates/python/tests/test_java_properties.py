@@ -3,7 +3,7 @@
 import millpond as mp
 import pytest
 from conftest import ROOT
-from test_doubts_values import first_in
+from rigs import first_in
 from test_mirrors import kept, wait
 from test_registries import application, kafka  # noqa: F401
 

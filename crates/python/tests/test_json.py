@@ -93,7 +93,7 @@ CASES = [
     (Deposit | WithFee, '{"kind":"deposit","amount":1,"fee":2}', WithFee("deposit", Decimal(1), 2), "null"),
     (Literal[1, Status.PAID], '"paid"', Status.PAID, "true", "1.0"),
     (Typed, '{"cents":1,"more":2}', {"cents": 1, "more": 2}, '{"cents":"many"}', "7", "{}", '{"cents":1,"day":1}'),
-    (Mapping[int, Sequence[timedelta]], '{"1":[1000000]}', {1: [timedelta(seconds=1)]}, '{"a":[]}', '{"1":"ab"}'),
+    (Mapping[int, Sequence[timedelta]], '{"1":["PT1S"]}', {1: [timedelta(seconds=1)]}, '{"a":[]}', '{"1":"ab"}'),
     (NewType("Day", date), '"2026-03-01"', DAY, "1"),
     (TypeAliasType("Many", list[T], type_params=(T,))[Annotated[date, "due"]], '["2026-03-01"]', [DAY], "[1]"),
     (Page[Decimal], '{"items":[],"next":{"items":[1]}}', Page([], Page([Decimal(1)])), '{"items":["x"]}'),
@@ -134,17 +134,16 @@ def test_an_annotation_is_obeyed(pond, case):
 
 
 @pytest.mark.parametrize(
-    ("annotation", "warning"),
+    ("annotation", "problem"),
     [
         (msgspec.defstruct("Either", [("one", Deposit | Withdrawal)]), "msgspec cannot parse the record"),
         (Page[complex], "a part of Page.items is annotated as complex"),
         (Line | dataclasses.make_dataclass("Twin", Line.__annotations__.items()), "read as Line and never as Twin"),
     ],
 )
-def test_an_annotation_that_cannot_be_obeyed_is_warned_of_at_its_line(annotation, warning):
-    with pytest.warns(UserWarning, match=warning) as warnings:
+def test_an_annotation_that_cannot_be_obeyed_is_refused_at_its_line(annotation, problem):
+    with pytest.raises(TypeError, match=problem):
         mp.StreamingContext("app", directory="unused").source("in", mp.FileSource("in"), annotation)
-    assert warnings[0].filename == __file__
 
 
 DECIMALS = st.decimals(allow_nan=False)
@@ -219,21 +218,9 @@ def test_an_excluded_field_or_a_private_attribute_is_never_published(tmp_path, o
     assert "secret" not in str(lines)
 
 
-def test_classes_write_their_own_json_on_request(tmp_path):
-    model = Strict(dueOn=DAY)
-    record = [model, Order(3), b"\1"]
-    fields = '[{"due":"2026-03-01","amounts":{},"status":"OPEN","other":null},{"total_cents":3},[1]]'
-    assert written(tmp_path / "fields", [record]) == [fields]
-    assert written(tmp_path / "own", [record], own_json=True) == [f'[{model.model_dump_json()},{{"totalCents":3}},[1]]']
-
-
-def test_the_duration_of_a_model_is_written_as_microseconds():
-    assert _millpond.json(pydantic.create_model("Wait", span=timedelta)(span=1)) == '{"span":1000000}'
-
-
 def test_times_keys_and_long_integers_have_forms_that_others_read(tmp_path):
     record = {DAY: datetime(2026, 3, 1, tzinfo=ZoneInfo("Europe/Berlin")), Status.PAID: 2**200}
-    assert json.loads(*written(tmp_path, [record])) == {"2026-03-01": "2026-03-01T00:00:00+01:00", "PAID": 2**200}
+    assert json.loads(*written(tmp_path, [record])) == {"2026-03-01": "2026-03-01T00:00:00+01:00", "paid": 2**200}
 
 
 def test_a_line_break_is_escaped_or_warned_of(tmp_path, caplog):

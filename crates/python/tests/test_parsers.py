@@ -1,150 +1,99 @@
-"""The same JSON finds the same key as in the release that has left the directory, and classes may convert their own input."""
+"""The same JSON finds the same key as in the release that has left the directory."""
 
-import dataclasses
-import os
-import random
+import enum
 import shutil
 import subprocess
 import sys
 from datetime import datetime, timedelta, timezone
 from decimal import Decimal
-from ipaddress import IPv4Address
-from typing import Annotated, Literal
+from typing import Annotated, Any, Literal
 
 import millpond as mp
 import msgspec
 import pydantic
 import pytest
 from conftest import lines_in, until
-from millpond import _first_forms, _first_rules, _own_input, _parse
-from millpond.errors import _Document
 from millpond.testing import Pond
 from parsers import documents
 from parsers.directories import run, unpack
-from parsers.program import DOCUMENT, Event
 from pipelines import collect
 from test_connectors import Reader, create, produce
 from upgrade.archives import build_clock
 
+FDF0251, R72B0C910, D796706B, NEW = 1, 2, 3, 4
 
-def differences(expected, found):
-    """A document that was refused has made no key."""
+
+@pytest.mark.parametrize(("release", "number"), [("fdf0251", FDF0251), ("72b0c910", R72B0C910), ("72b0c910", D796706B)])
+def test_the_flags_of_a_release_make_the_values_that_the_release_has_made(release, number):
+    """d796706b differs from 72b0c910 only for classes that convert their own input."""
+    expected = {text: made for text, made in documents.recorded(release).items() if documents.is_obeyed(text)}
+    expected = {text: made for text, made in expected.items() if number != D796706B or "converting" not in text}
+    with documents.as_directory(number):
+        found = documents.parsed(expected)
+    # A document that was refused has made no key.
     pairs = [(text, one, value, found[text][one]) for text in expected for one, value in expected[text].items() if value]
     assert len(pairs) > len(expected) / 2
-    return "\n".join(str(pair) for pair in pairs if pair[2] != pair[3])
+    assert [pair for pair in pairs if pair[2] != pair[3]] == []
 
 
-@pytest.mark.parametrize("release", ["fdf0251", "72b0c910"])
-def test_the_parser_of_a_release_makes_the_values_that_the_release_has_made(release):
-    expected = documents.recorded(release)
-    assert not (found := differences(expected, documents.parsed(expected, release))), found
-
-
-def test_a_new_directory_reads_converting_classes_as_the_first_release_and_others_as_the_second():
-    first, second = documents.recorded("fdf0251"), documents.recorded("72b0c910")
-    expected = {text: (first if "converting" in text else second)[text] for text in first}
-    assert not (found := differences(expected, documents.parsed(expected))), found
-
-
-def first_parser(annotation):
-    return lambda document: _first_rules.parser(annotation, "")(_first_forms._rounded(document.text))
-
-
-def correcting_parser(annotation):
-    return lambda document: _first_forms.Values(annotation)._of_value(_first_forms._exact(document.text))
-
-
-def second_parser(annotation):
-    return _parse.Parser(annotation).parse
-
-
-def third_parser(annotation):
-    return _own_input.Parser(annotation).parse
-
-
-@pytest.mark.parametrize(
-    ("released", "today", "leaves", "wrappers", "show"),
-    [
-        (first_parser, correcting_parser, documents.LEAVES, documents.WRAPPERS, repr),
-        (first_parser, third_parser, documents.CONVERTING, documents.PLAIN_WRAPPERS, repr),
-        (first_parser, third_parser, documents.OBEYED, documents.OBEYED_WRAPPERS, lambda _: "accepted"),
-        (second_parser, third_parser, documents.LEAVES, documents.WRAPPERS, repr),
-    ],
-    ids=["first directories", "own conversions", "first forms", "second values"],
-)
-def test_parsers_agree_on_generated_types_and_documents(released, today, leaves, wrappers, show):
-    print(f"MILLPOND_SEED={(seed := int(os.environ.get('MILLPOND_SEED', random.getrandbits(32))))}")
-    cases = documents.generated(random.Random(seed), 100 * int(os.environ.get("MILLPOND_DEPTH", 1)), leaves, wrappers)
-
-    def results(make, text):
-        parse = make(documents.annotation_of(text))
-        attempts = {one: _parse.attempt(parse, _Document(one)) for one in cases[text]}
-        return {one: None if isinstance(made, Exception) else show(made[0]) for one, made in attempts.items()}
-
-    assert not (found := differences(*({text: results(make, text) for text in cases} for make in (released, today)))), found
-
-
-def read(annotation, lines, release="0.1.1"):
+def read(annotation, lines, number=NEW):
     def build(app):
-        app.parse_like(release)
         collect(app.source("in", mp.FileSource("in"), annotation).split_errors()[0])
+        collect(app.dead_letters(), "letters")
 
-    with Pond(build) as pond:
+    with documents.as_directory(number), Pond(build) as pond:
         return pond.feed("in", lines).tick().output("out")
 
 
-@dataclasses.dataclass
-class Visit:
-    host: IPv4Address
-    wait: timedelta
-    peers: list[IPv4Address]
-    notes: list
+@pytest.mark.parametrize("make", [documents.record, documents.struct])
+def test_a_class_runs_once_and_converts_a_field_that_is_annotated_as_any(make):
+    calls = []
 
-    def __post_init__(self):
-        if self.host == IPv4Address("192.0.2.9"):
-            raise ValueError("blocked")
-        self.wait *= 2
-        self.peers = [one for one in self.peers if one == IPv4Address("192.0.2.2")]
-        self.notes[0].append("seen")
+    def convert(self):
+        calls.append(self.k)
+        self.k = timedelta(seconds=self.k)
 
-
-def test_a_class_that_only_checks_or_changes_its_fields_gets_converted_values():
-    lines = [f'{{"host":"192.0.2.{last}","wait":3,"peers":["192.0.2.2"],"notes":[[]]}}' for last in (1, 9, 999)]
-    assert [dataclasses.astuple(one) for one in read(Visit, lines)] == [
-        (IPv4Address("192.0.2.1"), timedelta(microseconds=6), [IPv4Address("192.0.2.2")], [["seen"]])
-    ]
+    seen, cls = [], make(Any, __post_init__=convert)
+    with Pond(lambda app: collect(app.source("in", mp.FileSource("in"), cls).map(lambda one: seen.append(one.k)))) as pond:
+        pond.feed("in", ['{"k":90}']).tick()
+    assert (calls, seen) == ([90], [timedelta(seconds=90)])
 
 
-@dataclasses.dataclass
-class Lease:
-    term: timedelta
-    host: IPv4Address
-
-    def __post_init__(self):
-        self.term, self.net = timedelta(days=self.term), self.host.split(".")[0]
-
-
-def test_a_class_that_converts_one_field_may_use_another_as_it_came():
-    assert [(one.term, one.net) for one in read(Lease, ['{"term":2,"host":"192.0.2.1"}'])] == [(timedelta(days=2), "192")]
+def test_a_number_for_a_duration_stops_unless_the_directory_has_read_it_as_microseconds():
+    plain = documents.record(timedelta)
+    converting = documents.converting("__post_init__", timedelta, lambda k: timedelta(seconds=k))
+    assert read(plain, ['{"k":90}'], D796706B)[0].k == timedelta(microseconds=90)
+    for cls, number in [(plain, NEW), (converting, D796706B)]:
+        with pytest.raises(mp.ConfigurationError, match="Record.k has a number for a timedelta, and its unit is unknown"):
+            read(cls, ['{"k":90}'], number)
 
 
-def test_a_class_converts_its_own_input_inside_a_dataclass_of_pydantic():
-    outer = documents.checked(documents.converting("__post_init__", bytes, bytes.fromhex))
-    assert read(outer, ['{"k":{"k":"6162"}}'])[0].k.k == b"ab"
+def test_a_duration_is_read_from_iso_8601_and_a_number_goes_to_another_alternative():
+    lines = ['"PT1M30.5S"', '"-P1W1D"', '"P1M"', '"P"', '"PT0.0000019S"', "90"]
+    assert read(timedelta | int, lines) == [timedelta(seconds=90.5), timedelta(days=-8), timedelta(microseconds=1), 90]
 
 
-class Shift(msgspec.Struct, tag=True, rename="camel", forbid_unknown_fields=True):
-    begins_at: Annotated[datetime, msgspec.Meta(tz=True)]
-    staff: Annotated[int, msgspec.Meta(gt=0)] | msgspec.UnsetType = 1
+Opposite = enum.Enum("Opposite", {"N": "S", "S": "N", "UP": "up", "LOW": 1})
+
+
+@pytest.mark.parametrize("make", [documents.record, documents.model])
+def test_a_member_is_found_by_value_and_then_by_name(make):
+    found = read(make(Opposite), [f'{{"k":{one}}}' for one in ('"N"', '"UP"', '"up"', '"LOW"', "1")])
+    assert [one.k.name for one in found] == ["S", "UP", "UP", "LOW", "LOW"]
+
+
+def test_an_inherited_directory_finds_a_member_by_name_first():
+    assert read(Opposite, ['"N"'], D796706B) == [Opposite.N]
+
+
+class Shift(msgspec.Struct):
+    begins: Annotated[datetime, msgspec.Meta(tz=True)]
     kind: Literal["day"] = "day"
-    pause: timedelta | None = None
 
 
-def test_msgspec_still_checks_a_document_with_a_time_that_it_cannot_read():
-    more = ['"pause":"PT1S"', '"pause":1', '"staff":0', '"kind":"x"', '"type":"x"', '"x":1', '"beginsAt":"2026-03-04 10:00"']
-    assert read(Shift, [f'{{"beginsAt":"2026-03-04 10:00:00+00",{one}}}' for one in more]) == [
-        Shift(datetime(2026, 3, 4, 10, tzinfo=timezone.utc), pause=timedelta(seconds=1))
-    ]
+def test_an_inherited_directory_still_gives_msgspec_the_times_that_only_python_reads():
+    lines = [f'{{"begins":"2026-03-04 10:00{more}}}' for more in (':00+00"', ':00+00","kind":"x"', '"')]
+    assert read(Shift, lines, D796706B) == [Shift(datetime(2026, 3, 4, 10, tzinfo=timezone.utc))]
 
 
 class Renamed(msgspec.Struct, rename="camel"):
@@ -160,7 +109,7 @@ class Aliased:
 
 @pytest.mark.parametrize("cls", [Renamed, Aliased])
 def test_a_correction_of_one_field_keeps_the_first_form_of_the_others(cls):
-    [made] = read(cls, ['{"price":10.50,"longId":89490200001234567891}'], "fdf0251")
+    [made] = read(cls, ['{"price":10.50,"longId":89490200001234567891}'], FDF0251)
     assert (str(made.price), made.long_id) == ("10.5", 89490200001234567891)
 
 
@@ -180,13 +129,14 @@ def replace_by_savepoint(directory):
 
 
 @pytest.mark.parametrize("name", ["fdf0251-stopped", "fdf0251-killed", "72b0c910-stopped", "72b0c910-killed", "new"])
-def test_counts_continue_over_a_kill_the_edition_and_a_savepoint(name, clock, tmp_path):
-    run(clock, tmp_path, 1, "killed") if name == "new" else unpack(name, tmp_path)
+def test_counts_continue_over_a_kill_and_a_savepoint(name, clock, tmp_path):
+    own = ["converts"] * (name == "new")
+    run(clock, tmp_path, 1, "killed", *own) if name == "new" else unpack(name, tmp_path)
     keys = newest_counts(tmp_path)
-    run(clock, tmp_path, 2, "killed")
-    run(clock, tmp_path, 3, "edition", "allow=number_as_duration=in")
+    run(clock, tmp_path, 2, "killed", *own)
+    run(clock, tmp_path, 3, *own)
     replace_by_savepoint(tmp_path)
-    assert "unknown_parser" not in run(clock, tmp_path, 4, "from_savepoint=saved")
+    run(clock, tmp_path, 4, "from_savepoint=saved", *own)
     assert (len(keys), newest_counts(tmp_path)) == (6, dict.fromkeys(keys, 4))
 
 
@@ -208,11 +158,11 @@ def test_the_tasks_of_a_rescaled_application_keep_its_parser(brokers, tmp_path):
     for tasks, cluster in clusters.items():
         (tmp_path / f"s{tasks}").mkdir()
         app = mp.StreamingContext(f"leases-{tasks}", directory=tmp_path / str(tasks), batch_interval=0.2, cluster=cluster)
-        waits = app.source("in", mp.KafkaSource(brokers, "leases"), Event).map(lambda event: event.wait.seconds)
-        waits.running_count("counts").sink("out", mp.KafkaSink(brokers, "leases-out"))
+        names = app.source("in", mp.KafkaSource(brokers, "leases"), Opposite).map(lambda member: member.name)
+        names.running_count("counts").sink("out", mp.KafkaSink(brokers, "leases-out"))
         if tasks == 3:
             app.rescale_from("leases-2", clusters[2])
-        produce(brokers, "leases", [DOCUMENT])
+        produce(brokers, "leases", ['"N"'])
         with app.start():
             until("the count", lambda due=tasks - 1: len(reader.read()) == due)
-    assert reader.read() == [(b"90", b"1"), (b"90", b"2")]
+    assert reader.read() == [(b"S", b"1"), (b"S", b"2")]

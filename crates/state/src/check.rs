@@ -1,4 +1,4 @@
-//! Makes sure that what a task has changed can be read again, before its batch commits (H16).
+//! Makes sure that what a task has changed can be read again, before its batch commits.
 
 use crate::error::Result;
 use crate::table::RECALLED;
@@ -8,11 +8,9 @@ impl Core {
     pub(crate) fn check_changes(&self) -> Result<()> {
         let (codec, keys) = (self.form.codec, &self.operator.key_codec);
         let entry = |slot: u32| &self.table.entries[slot as usize];
-        let failed = |slot: u32, error: millpond_connector::Error| {
-            error.context(self.operator.name_with(entry(slot).key.as_bytes()))
-        };
+        let failed = |error: millpond_connector::Error| error.context(self.operator.named());
         for slot in self.fresh.iter().take_while(|_| !keys.is_bincode()) {
-            keys.check_encoded(entry(*slot).key.as_bytes()).map_err(|error| failed(*slot, error))?;
+            keys.check_encoded(entry(*slot).key.as_bytes()).map_err(failed)?;
         }
 
         let of_records = self.fresh.iter().map(|slot| entry(*slot)).filter(|entry| entry.flags & RECALLED == 0);
@@ -22,7 +20,7 @@ impl Core {
             .map(|number| self.table.entries.changed_slot(number));
         for slot in slots.filter(|slot| !entry(*slot).value.is_none()) {
             // The structure does not show a `Serialize` of the program that changes values, so one of them is always decoded.
-            entry(slot).value.check(codec, std::mem::take(&mut is_first)).map_err(|error| failed(slot, error))?;
+            entry(slot).value.check(codec, std::mem::take(&mut is_first)).map_err(failed)?;
         }
         Ok(())
     }

@@ -8,7 +8,6 @@ use std::sync::Mutex;
 use std::sync::atomic::Ordering;
 
 use millpond_connector::codec::Structure;
-use millpond_connector::doubt::{Doubt, Doubts};
 use millpond_connector::{Datum, codec};
 
 use crate::error::{Error, ErrorKind, Result};
@@ -29,6 +28,8 @@ const MEANING: &str = " declared as meaning ";
 /// The last note lists the classes in JSON, or says that there are none.
 const CLASSES: &str = " declared as classes ";
 const PLAIN: &str = " declared as plain";
+/// In that list, it precedes a class, a member or the types of keys whose change the program has accepted.
+const ACCEPTED: char = '!';
 
 /// Number of keys that every start reads.
 const SAMPLED_KEYS: u64 = 1000;
@@ -45,6 +46,7 @@ pub(crate) struct KeyNotes {
     /// The types of the stored keys, if those that were read agree, until this program has made such a key. Those of a
     /// key of the running batch that contradicts them follow.
     awaited_form: Mutex<Option<(Form, Option<Form>)>>,
+    accepts_change: bool,
 }
 
 /// A class is a record with a colon in its name, after its module.
@@ -88,7 +90,7 @@ impl OperatorShared {
             let message = format!(
                 "{}: the type of the keys has changed, so this state would not be found again. Keys cannot be migrated: go back, \
                  or give the operator another name. A new field can be left out of such keys with `skip_serializing_if`",
-                self.name_with(key)
+                self.named()
             );
             Err(Error::new(ErrorKind::Mismatch, message))
         })
@@ -101,10 +103,28 @@ impl OperatorShared {
     }
 
     /// Passes the classes of the stored keys to `check`, if there are any.
-    pub(crate) fn check_classes(&mut self, stored: Option<&OperatorRecord>, check: CheckClasses) -> Result<()> {
-        let check = |classes: &BTreeSet<String>| if classes.is_empty() { Ok(()) } else { check(&self.name, classes) };
-        let noted =
-            stored.map_or(Some(BTreeSet::new()), OperatorRecord::classes).filter(|classes| check(classes).is_ok());
+    pub(crate) fn check_classes(
+        &mut self,
+        stored: Option<&OperatorRecord>,
+        check: CheckClasses,
+        accepts_change: bool,
+    ) -> Result<()> {
+        let noted = stored.map_or(Some(BTreeSet::new()), OperatorRecord::classes);
+        let mut accepted = BTreeSet::from_iter(
+            noted.iter().flatten().filter_map(|name| name.strip_prefix(ACCEPTED)).map(String::from),
+        );
+        let check = |names: &BTreeSet<String>, accepted: &BTreeSet<String>| {
+            let open =
+                BTreeSet::from_iter(names.difference(accepted).filter(|name| !name.starts_with(ACCEPTED)).cloned());
+            let outcome = if open.is_empty() { Ok(()) } else { check(&self.name, &open) };
+            outcome.map_err(|error| Error::new(ErrorKind::Mismatch, error.to_string()))
+        };
+        let accept = |names: &BTreeSet<String>, accepted: &mut BTreeSet<String>| {
+            let refused = names.iter().filter(|name| check(&[String::clone(name)].into(), accepted).is_err());
+            let refused = Vec::from_iter(refused.cloned());
+            accepted.extend(refused);
+        };
+        let noted = noted.filter(|classes| check(classes, &accepted).is_ok());
         let (is_known, mut classes) = (noted.is_some(), noted.unwrap_or_default());
         if !is_known {
             let mut has_rows = false;
@@ -120,32 +140,35 @@ impl OperatorShared {
                     .and_then(OperatorRecord::classes)
                     .unwrap_or_default(),
             );
-            check(&classes).map_err(|error| Error::new(ErrorKind::Mismatch, error.to_string()))?;
+            if accepts_change {
+                accept(&classes, &mut accepted);
+            }
+            check(&classes, &accepted)?;
         }
-        let (mut forms, mut members) = (Vec::new(), BTreeSet::new());
+        let (mut forms, mut members, mut joined) = (Vec::new(), BTreeSet::new(), BTreeSet::new());
+        let merges = self.key_codec.merges_equal_values();
         if stored.is_some() {
             self.each_key(SAMPLED_KEYS, |key| {
-                forms.push(Form::with_members(key, &mut members));
+                forms.push(Form::with_members(key, merges, &mut members));
+                joined.extend(Form::of_key(key, true).whole_text());
                 Ok(())
             })?;
         }
-        check(&members).map_err(|error| Error::new(ErrorKind::Mismatch, error.to_string()))?;
-        self.notes.stored_forms = forms.iter().filter_map(Form::whole_text).collect();
-        let common = forms.into_iter().try_fold(Form::default(), Form::merged);
+        if accepts_change && check(&members, &accepted).is_err() {
+            // The next start may read other keys.
+            self.each_key(u64::MAX, |key| {
+                Form::with_members(key, merges, &mut members);
+                Ok(())
+            })?;
+            accept(&members, &mut accepted);
+        }
+        check(&members, &accepted)?;
+        let common =
+            forms.into_iter().try_fold(Form::default(), Form::merged).filter(|form| !accepted.contains(&form.text()));
+        classes.extend(accepted.iter().map(|name| format!("{ACCEPTED}{name}")));
+        (self.notes.stored_forms, self.notes.accepts_change) = (joined, accepts_change);
         self.notes.awaited_form = Mutex::new(common.map(|form| (form, None)));
         self.notes.classes = Some(Mutex::new(classes));
-        Ok(())
-    }
-
-    /// Raises a doubt if the first stored keys have decimals that keep their trailing zeros.
-    pub(crate) fn doubt_decimals(&self) -> Result<()> {
-        let mut is_found = false;
-        self.each_key(SAMPLED_KEYS, |key| {
-            is_found = is_found || self.key_codec.has_decimal(key);
-            Ok(())
-        })?;
-        let detail = "its state is from a release in which the decimals 10 and 10.0 are two keys, and they stay so";
-        Doubts::here().note(Doubt::OLD_DECIMAL_KEYS, is_found.into(), detail);
         Ok(())
     }
 
@@ -154,7 +177,11 @@ impl OperatorShared {
         let (Some(known), mut new) = (&self.notes.classes, BTreeSet::new()) else { return };
         keys.clone().for_each(|key| add_classes(key, &mut new));
         lock(known).extend(new);
-        self.watch_forms(keys.map(Form::of_key));
+        self.watch_forms(keys.map(|key| self.form_of(key)));
+    }
+
+    pub(crate) fn form_of(&self, key: &[u8]) -> Form {
+        Form::of_key(key, self.key_codec.merges_equal_values())
     }
 
     pub(crate) fn watch_forms(&self, mut forms: impl Iterator<Item = Form>) {
@@ -169,13 +196,22 @@ impl OperatorShared {
         });
     }
 
-    /// Raises a doubt if all keys of the first batch with any have had other types than the stored ones.
-    pub(crate) fn doubt_key_types(&self) -> millpond_connector::Result<()> {
+    /// Fails if all keys of the first batch with any have had other types than the stored ones.
+    pub(crate) fn check_key_types(&self) -> millpond_connector::Result<()> {
         let Some((old, Some(new))) = lock(&self.notes.awaited_form).take_if(|(_, new)| new.is_some()) else {
             return Ok(());
         };
-        let detail = format!("its stored keys have the types `{}`, but the new ones have `{}`", old.text(), new.text());
-        Doubts::here().at(self.name.split('/').next().unwrap_or_default()).raise(Doubt::CHANGED_KEY_TYPE, 1, detail)
+        if let Some(classes) = self.notes.classes.as_ref().filter(|_| self.notes.accepts_change) {
+            lock(classes).insert(format!("{ACCEPTED}{}", old.text()));
+            return Ok(());
+        }
+        Err(millpond_connector::Error::configuration(format!(
+            "operator `{}` has stored keys of the types `{}`, but the new ones have `{}`, so they would not find their states. \
+             Convert the keys to their former types, give the operator a new name, or call `accept_changed_program()` for one start",
+            self.name.split('/').next().unwrap_or_default(),
+            old.text(),
+            new.text()
+        )))
     }
 
     /// Returns the record for a checkpoint.

@@ -8,7 +8,7 @@ use millpond_connector::{Datum, codec};
 /// Returns the types in a key, unless a part hides its type. Keys with different ones are never equal.
 #[doc(hidden)]
 pub fn form_of_datum(key: &Datum) -> Option<String> {
-    Form::of(key, &mut BTreeSet::new()).whole_text()
+    Form::of(key, true, &mut BTreeSet::new()).whole_text()
 }
 
 /// The types in a key.
@@ -21,16 +21,17 @@ pub(crate) struct Form {
 }
 
 impl Form {
-    pub(crate) fn of_key(key: &[u8]) -> Form {
-        Form::with_members(key, &mut BTreeSet::new())
+    /// With `merges`, integers and floats have one type, and so have all times with a zone.
+    pub(crate) fn of_key(key: &[u8], merges: bool) -> Form {
+        Form::with_members(key, merges, &mut BTreeSet::new())
     }
 
     /// Also adds the members of enums to `members`.
-    pub(crate) fn with_members(mut key: &[u8], members: &mut BTreeSet<String>) -> Form {
-        Form::of(&codec::take::<Datum>(&mut key).unwrap_or_default(), members)
+    pub(crate) fn with_members(mut key: &[u8], merges: bool, members: &mut BTreeSet<String>) -> Form {
+        Form::of(&codec::take::<Datum>(&mut key).unwrap_or_default(), merges, members)
     }
 
-    fn of(key: &Datum, members: &mut BTreeSet<String>) -> Form {
+    fn of(key: &Datum, merges: bool, members: &mut BTreeSet<String>) -> Form {
         let (mut form, mut left) = (Form::default(), vec![(Vec::new(), key.clone())]);
         while let Some((place, part)) = left.pop() {
             let mut reader = part.reader();
@@ -42,6 +43,7 @@ impl Form {
                     continue;
                 }
                 Token::Bool(_) => "bool",
+                Token::Int(_) | Token::Float(_) | Token::Record("int") if merges => "number",
                 Token::Int(_) => "int",
                 Token::Float(_) => "float",
                 Token::Text(_) => "str",
@@ -56,7 +58,7 @@ impl Form {
                 Token::Record(names) if !names.contains(':') || !names.contains('\0') => {
                     if let Some(text) = parts.next().as_ref().and_then(Datum::as_str) {
                         members.extend(name.contains(':').then(|| format!("{name}\0\0{text}")));
-                        name.extend((name == "datetime").then(|| format!(" {}", zone_of(text))));
+                        name.extend((name == "datetime").then(|| format!(" {}", zone_of(text, merges))));
                     }
                     (0, 0)
                 }
@@ -100,9 +102,9 @@ impl Form {
     }
 }
 
-fn zone_of(datetime: &str) -> &'static str {
+fn zone_of(datetime: &str, merges: bool) -> &'static str {
     match datetime.split_once('T') {
-        _ if datetime.ends_with(']') => "in a named zone",
+        _ if !merges && datetime.ends_with(']') => "in a named zone",
         Some((_, time)) if time.contains(['+', '-']) => "with an offset",
         _ => "without a zone",
     }

@@ -82,6 +82,7 @@ mod index;
 mod key;
 mod key_checks;
 mod key_forms;
+mod legacy;
 mod limits;
 mod live;
 mod memory;

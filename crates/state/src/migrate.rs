@@ -53,10 +53,10 @@ pub(crate) fn rewrite(operator: &OperatorShared, old: &Schema, work: &Rewrite, r
         let key = full.get(SHARD_BYTES..).unwrap_or_default();
         new.clear();
         let read = payload_of(stored, old.version).and_then(|payload| each(key, payload, &mut new));
-        match read.map_err(|error| error.context(operator.name_with(key)))? {
+        match read.map_err(|error| error.context(operator.named()))? {
             Read::No(_) if work.is_same_type => unreadable += 1,
             Read::No(error) => {
-                let (was, is, why) = (&old.shape, &operator.schema.shape, operator.unreadable(key, error));
+                let (was, is, why) = (&old.shape, &operator.schema.shape, operator.unreadable(error));
                 let message = format!(
                     "operator `{}` stores {was} in this checkpoint, the code now wants {is}. For {why}",
                     operator.name
@@ -68,7 +68,7 @@ pub(crate) fn rewrite(operator: &OperatorShared, old: &Schema, work: &Rewrite, r
                 load.put(full, Some(&new[..]).filter(|new| !new.is_empty()))?;
                 if is_rescued && rescued < LOGGED_RESCUES {
                     tracing::warn!(
-                        place = operator.name_with(key),
+                        place = operator.named(),
                         "a stored value cannot be read, and is replaced or removed"
                     );
                 }
@@ -99,11 +99,11 @@ pub(crate) fn rewrite(operator: &OperatorShared, old: &Schema, work: &Rewrite, r
 /// it is loaded.
 pub(crate) fn check_some(operator: &OperatorShared) -> Result<()> {
     let (mut rows, mut bytes, mut value) = (0, 0, (operator.of.empty)());
-    operator.shared.database.scan(&operator.name, &[], None, |full, stored| {
+    operator.shared.database.scan(&operator.name, &[], None, |_, stored| {
         if stored.first() == Some(&codec::CODEC_CBOR)
             && let Err(error) = operator.form().decode(stored, &mut *value)
         {
-            let why = operator.unreadable(full.get(SHARD_BYTES..).unwrap_or_default(), error);
+            let why = operator.unreadable(error);
             return Err(Error::new(ErrorKind::Mismatch, why.to_string()));
         }
         (rows, bytes) = (rows + 1, bytes + stored.len());

@@ -70,7 +70,7 @@ impl<V: StateValue> Operator<V> {
     /// Compares the types of encoded keys with the stored ones, before they get rows.
     #[doc(hidden)]
     pub fn show_keys(&self, keys: &mut dyn Iterator<Item = crate::KeyBytes>) {
-        self.core.shared.watch_forms(keys.map(|key| crate::key_forms::Form::of_key(key.as_bytes())));
+        self.core.shared.watch_forms(keys.map(|key| self.core.shared.form_of(key.as_bytes())));
     }
 
     /// Returns the number of partitions, which is the same for all operators of a store.

@@ -251,12 +251,9 @@ impl OperatorShared {
         if self.flat { 0 } else { value.heap_bytes() }
     }
 
-    /// Names the operator and a key, for messages.
-    pub(crate) fn name_with(&self, key: &[u8]) -> String {
-        match self.show(key) {
-            Some(key) => format!("operator `{}`, key {key}", self.name),
-            None => format!("operator `{}`", self.name),
-        }
+    /// Names the operator in a message, which must not show a key.
+    pub(crate) fn named(&self) -> String {
+        format!("operator `{}`", self.name)
     }
 
     /// Returns the beginning of a key as JSON, if it may be shown.
@@ -267,15 +264,15 @@ impl OperatorShared {
 
     /// Explains why the stored value of a key was not decoded.
     #[cold]
-    pub(crate) fn unreadable(&self, key: &[u8], error: Error) -> Error {
+    pub(crate) fn unreadable(&self, error: Error) -> Error {
         if error.kind() != crate::ErrorKind::Codec {
-            return error.context(self.name_with(key));
+            return error.context(self.named());
         }
         let message = format!(
             "{}: {error}. If the type has changed, give its new fields a default, or give the operator \
              `.schema({}, migrate)`. If the value was never readable, replace it with `.on_unreadable(..)`, or use \
              `.drop_unreadable()` for a window or an operator over event time",
-            self.name_with(key),
+            self.named(),
             self.schema.version + 1
         );
         Error::new(error.kind(), message)

@@ -6,7 +6,6 @@ use std::sync::Arc;
 
 use millpond_connector::codec::{Codec, Conversion, KeyCodec};
 use millpond_connector::remedy::Term;
-use millpond_connector::rules::Rules;
 use serde::de::DeserializeOwned;
 
 use crate::StateValue;
@@ -14,7 +13,7 @@ use crate::error::{Error, ErrorKind, Result};
 use crate::key_checks::CheckClasses;
 use crate::migrate::Rewrite;
 use crate::place::Untyped;
-use crate::schema::{Describe, EXACT_DECIMALS, Schema, TRACER, describe, split_declared};
+use crate::schema::{Describe, EQUAL_VALUES, EXACT_DECIMALS, Schema, TRACER, describe, split_declared};
 use crate::snapshot::OperatorRecord;
 use crate::values::ValueType;
 
@@ -69,7 +68,10 @@ pub struct AnySpec {
     pub rescue: Option<Rescue>,
     pub key_codec: Option<KeyCodec>,
     pub has_exact_decimals: bool,
+    pub merges_equal_values: bool,
     pub check_classes: Option<CheckClasses>,
+    /// Changed classes and types of keys are noted instead of refused.
+    pub accepts_changed_keys: bool,
 }
 
 impl<V: StateValue> OperatorSpec<V> {
@@ -201,7 +203,9 @@ impl AnySpec {
             rescue: None,
             key_codec: None,
             has_exact_decimals: false,
+            merges_equal_values: false,
             check_classes: None,
+            accepts_changed_keys: false,
         }
     }
 
@@ -213,15 +217,6 @@ impl AnySpec {
     pub fn migrate_from_kind(&mut self, kind: String, old: ValueType, migrate: fn(Untyped) -> Untyped) {
         let migrate: MigrateFrom = Arc::new(move |conversion, payload| Ok(migrate(old.read(conversion, payload)?)));
         self.migrations.insert((kind, self.version), (old.describe, migrate));
-    }
-
-    /// Returns whether the types stay described in the words of an older release, because its members may continue this state.
-    pub(crate) fn keeps_description(&self, stored: &OperatorRecord) -> bool {
-        let tracer = stored.schema.tracer;
-        Rules::of_batch() == Rules::First
-            && tracer < TRACER
-            && self.keys.is_none_or(|describe| stored.key_shape == Some(describe(tracer)))
-            && self.key_codec.is_none_or(|keys| keys.could_be_bincode())
     }
 
     /// Checks the spec against the stored state, and returns what must be done with the values, if anything.
@@ -266,7 +261,7 @@ impl AnySpec {
             && let Some(conversion) = old.conversion(&schema.shape, self.of.describe, Conversion::new)
         {
             let (of, is_same_type) = (self.of, old.is_of(&schema.shape, self.of.describe));
-            // An older release wrote bincode also where the text does not describe it. A later change could misread that.
+            // Under an older tracer, values are bincode also where the text does not describe it. A later change could misread that.
             let is_described = old.tracer == TRACER || !of.codec.shape().is_open();
             let convert: Migrate<Untyped> = Box::new(move |payload| Ok(of.read(&conversion, payload)?));
             return Ok(
@@ -318,7 +313,15 @@ fn keys_fit(recorded: &str, tracer: u32, describe: Describe) -> bool {
 }
 
 impl OperatorRecord {
-    /// Returns whether 10 and 10.0 are two keys here, because a release that kept trailing zeros has created the operator.
+    /// Returns whether 19 and 19.0 are two keys here, if the keys are datums.
+    #[doc(hidden)]
+    pub fn splits_equal_values(&self) -> bool {
+        self.key_shape
+            .as_deref()
+            .is_some_and(|text| !split_declared(text).1.is_some_and(|declared| declared.starts_with(EQUAL_VALUES)))
+    }
+
+    /// Returns whether 10 and 10.0 are two keys here, because the stored keys keep their trailing zeros.
     ///
     /// ```
     /// use millpond_connector::codec::KeyCodec;
@@ -328,7 +331,7 @@ impl OperatorRecord {
     /// }
     /// ```
     pub fn has_exact_decimals(&self, keys: &KeyCodec) -> bool {
-        // The tasks of a cluster must agree, also those without keys, unless that release could not store such keys.
+        // The tasks of a cluster must agree, also those without keys, unless no such key could be stored.
         let is_old = self.schema.tracer < TRACER && (self.keys > 0 || keys.could_be_bincode());
         is_old
             || self

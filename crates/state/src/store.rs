@@ -10,7 +10,7 @@ use crate::live::LiveDirectory;
 use crate::migrate::{check_some, rewrite};
 use crate::operator::Operator;
 use crate::options::StoreOptions;
-use crate::schema::{EXACT_DECIMALS, Schema, TRACER, with_declared};
+use crate::schema::{EQUAL_VALUES, EXACT_DECIMALS, Schema, TRACER, with_declared};
 use crate::shared::{OperatorShared, Shared};
 use crate::snapshot::{OperatorRecord, Snapshot};
 use crate::spec::{AnySpec, OperatorSpec};
@@ -209,13 +209,9 @@ impl StateStore {
         };
         let mut keys = stored.map_or(0, |record| record.keys);
         let work = spec.check(&schema, stored)?;
-        let kept = stored.filter(|stored| work.is_none() && spec.keeps_description(stored)).cloned();
         operator.check_keys(stored, spec.keys)?;
-        if keys > 0 && operator.key_codec.has_exact_decimals() {
-            operator.doubt_decimals()?;
-        }
         if let Some(check) = spec.check_classes {
-            operator.check_classes(stored, check)?;
+            operator.check_classes(stored, check, spec.accepts_changed_keys)?;
         }
         if let Some((work, stored)) = work.zip(stored) {
             if shared.is_frozen() {
@@ -235,8 +231,10 @@ impl StateStore {
         }
         let batch = operators.frozen_batch.unwrap_or_default();
         let core = Arc::new(AnyOperator::new(operator, spec.is_served, batch));
+        let declared =
+            spec.has_exact_decimals.then_some(EXACT_DECIMALS).or(spec.merges_equal_values.then_some(EQUAL_VALUES));
         let key_shape = match spec.keys {
-            Some(describe) => Some(with_declared(describe(TRACER), spec.has_exact_decimals.then_some(EXACT_DECIMALS))),
+            Some(describe) => Some(with_declared(describe(TRACER), declared)),
             None => stored.and_then(|record| record.key_shape.clone()),
         };
         let is_hidden = spec.is_hidden;
@@ -249,7 +247,7 @@ impl StateStore {
             table_bytes: 0,
             is_hidden,
         };
-        operators.stored.insert(spec.name, kept.unwrap_or(record));
+        operators.stored.insert(spec.name, record);
         operators.open.push(core.clone());
         shared.operators.fetch_add(1, Ordering::Relaxed);
         Ok(core)
@@ -425,7 +423,7 @@ impl StateStore {
     /// Judges the keys of a batch, if they are datums. Call it with no task open.
     #[doc(hidden)]
     pub fn doubt_key_types(&self) -> millpond_connector::Result<()> {
-        lock(&self.inner.operators).open.iter().try_for_each(|operator| operator.shared.doubt_key_types())
+        lock(&self.inner.operators).open.iter().try_for_each(|operator| operator.shared.check_key_types())
     }
 
     /// Collects what a batch has changed in [served](OperatorSpec::served) operators. Call it after each batch, with no

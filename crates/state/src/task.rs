@@ -163,9 +163,7 @@ impl Core {
             operator.shared.database.get_sorted(&operator.name, operator.layout(), &keys, |position, stored| {
                 let entry = &mut table.entries[slots[position] as usize];
                 if let Some(stored) = stored {
-                    self.form
-                        .decode(stored, &mut entry.value)
-                        .map_err(|error| operator.unreadable(entry.key.as_bytes(), error))?;
+                    self.form.decode(stored, &mut entry.value).map_err(|error| operator.unreadable(error))?;
                     entry.heap_bytes = operator.heap_bytes(&entry.value);
                     table.value_heap_bytes += entry.heap_bytes as usize;
                     entry.flags |= STORED;

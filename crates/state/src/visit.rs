@@ -326,7 +326,7 @@ impl Core {
                 streamed += 1;
                 return Ok(true);
             }
-            self.form.decode(stored, &mut *value).map_err(|error| operator.unreadable(key, error))?;
+            self.form.decode(stored, &mut *value).map_err(|error| operator.unreadable(error))?;
             since_look += 1;
             if since_look >= ROOM_EVERY {
                 since_look = 0;
@@ -364,7 +364,7 @@ impl Core {
                 if scratch[..] == *stored {
                     return Ok(true);
                 }
-                value.check(self.form.codec, false).map_err(|error| error.context(operator.name_with(key)))?;
+                value.check(self.form.codec, false).map_err(|error| error.context(operator.named()))?;
                 file.put(full, Some(scratch))?;
             }
             if let Some(served) = &mut self.served {

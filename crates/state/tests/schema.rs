@@ -3,7 +3,6 @@
 mod common;
 
 use common::*;
-use millpond_connector::rules::Rules;
 use millpond_state::{ErrorKind, OperatorSpec, Result, SnapshotStore};
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 use std::sync::Arc;
@@ -38,20 +37,17 @@ fn pond_with_counts() -> Pond {
 }
 
 #[test]
-fn types_stay_described_for_an_older_release_while_its_rules_apply() {
+fn an_operator_notes_which_values_are_one_key() {
     let pond = pond_with_counts();
-    let newest = || pond.newest().snapshot.unwrap().manifest().clone();
-    let mut old = newest();
-    (old.operators[0].schema.tracer, old.operators[0].key_shape) = (2, Some("String".into()));
-    pond.snapshots.publish(1, &old.encode().unwrap()).unwrap();
-    let cases = [(2, Rules::First, 2, "String"), (3, Rules::NEWEST, 3, "String declared as exact declared as plain")];
-    for (batch, rules, tracer, keys) in cases {
-        let spec = OperatorSpec::<u64>::new("counts", "test").keys::<String>().exact_decimals(true);
+    for (batch, is_exact, keys) in
+        [(2, true, "String declared as exact declared as plain"), (3, false, "String declared as plain")]
+    {
+        let spec = OperatorSpec::<u64>::new("counts", "test").keys::<String>().exact_decimals(is_exact);
         let store = pond.open();
-        rules.apply(|| store.operator(spec.check_key_classes(Some(|_, _| Ok(()))))).0.unwrap();
+        store.operator(spec.check_key_classes(Some(|_, _| Ok(())))).unwrap();
         pond.checkpoint(&store, batch);
-        let record = newest().operators.remove(0);
-        assert_eq!((record.schema.tracer, record.key_shape.as_deref()), (tracer, Some(keys)));
+        let record = pond.newest().snapshot.unwrap().manifest().operators[0].clone();
+        assert_eq!((record.key_shape.as_deref(), record.splits_equal_values()), (Some(keys), true));
     }
 }
 

@@ -87,7 +87,12 @@ impl Error {
     #[cold]
     pub fn of_function(what: impl Into<String>, cause: impl Into<BoxError>) -> Self {
         let cause = cause.into();
-        let kind = if Error::says_later(&cause) { ErrorKind::Retry } else { ErrorKind::Program };
+        let kind = match cause.downcast_ref::<Error>().map(Error::kind) {
+            _ if Error::says_later(&cause) => ErrorKind::Retry,
+            // It says nothing about the record, so no dead letter may take that.
+            Some(ErrorKind::Configuration) => ErrorKind::Configuration,
+            _ => ErrorKind::Program,
+        };
         Error::new(kind, what).with_source(cause).or_later()
     }
 

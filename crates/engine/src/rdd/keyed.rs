@@ -89,7 +89,11 @@ fn check_key<K: Key>(codec: &KeyCodec, key: &K, checked: &mut bool) -> Result<()
 /// Returns the codec for keys that no state keeps.
 pub(super) fn key_codec<K: Key>(legacy: &Legacy) -> KeyCodec {
     let codec = KeyCodec::of::<K>();
-    if legacy.operators.decimal_keys_are_exact { codec.with_exact_decimals() } else { codec }
+    match (legacy.operators.decimal_keys_are_exact, legacy.python.equal_keys_differ) {
+        (true, _) => codec.with_exact_decimals(),
+        (_, true) => codec,
+        _ => codec.with_equal_values(),
+    }
 }
 
 #[cold]

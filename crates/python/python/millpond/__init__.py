@@ -4,7 +4,7 @@ A `StreamingContext` describes a pipeline and runs it. After a crash, even `kill
 
     import millpond as mp
 
-    app = mp.StreamingContext("word-count", directory="word-count.pond", edition=2)
+    app = mp.StreamingContext("word-count", directory="word-count.pond")
     lines = app.source("lines", mp.FileSource("in"))
     lines.flat_map(str.split).running_count("counts").sink("counts-out", mp.FileSink("out"))
     app.run()

@@ -9,7 +9,7 @@ from collections.abc import Callable, Sequence
 from datetime import datetime
 from typing import Any
 
-from millpond import _codec, _doubts, _millpond, _types
+from millpond import _codec, _types
 
 _SCALARS = (bool, int, float, str, bytes, datetime)
 _EXACT_BELOW = 2**53
@@ -61,8 +61,7 @@ def of_arrow(function: Callable[..., Any], schema: Any, *before: Any) -> Callabl
 
 
 def _integers_with_none(rows: Any) -> list[str]:
-    names = [] if _millpond.has_first_rules() else rows.schema.names
-    return [name for name in names if rows[name].null_count and _python_type(rows[name].type) is int]
+    return [name for name in rows.schema.names if rows[name].null_count and _python_type(rows[name].type) is int]
 
 
 def _to_pandas(rows: Any) -> Any:
@@ -71,9 +70,6 @@ def _to_pandas(rows: Any) -> Any:
     for name in _integers_with_none(rows):
         if frame[name].abs().max() >= _EXACT_BELOW:
             frame[name] = sys.modules["pandas"].array(rows[name].to_pylist(), "Int64")
-        else:
-            detail = f"pandas gets the integers of `{name}` as floats in calls where one is None"
-            _doubts.raise_("integers_as_floats", detail, name, rows.num_rows - rows[name].null_count)
     return frame
 
 
@@ -92,7 +88,7 @@ def _with_index(rows: Any, schema: Any) -> Any:
     levels = [name for name in rows.index.names if name is not None and name not in frame.columns]
     shape, arguments = shape_of(schema), typing.get_args(schema)
     is_full = shape == "value" or (shape == "tuple" and ... not in arguments and 0 < len(arguments) == len(frame.columns))
-    return rows if is_full or not levels or _millpond.has_first_rules() else frame.reset_index(levels)
+    return rows if is_full or not levels else frame.reset_index(levels)
 
 
 def _as_annotated(rows: Any, class_name: str | None) -> Any:

@@ -26,7 +26,7 @@ from typing import Any, TypeVar
 from uuid import UUID
 from zoneinfo import ZoneInfo
 
-from millpond import _details, _doubts, _millpond
+from millpond import _details, _millpond
 from millpond._details import Stored
 
 T = TypeVar("T")
@@ -46,7 +46,7 @@ def datetime_of(text: str) -> datetime:
     if zone in ("", "None]"):
         return value
     # A conversion would move a time that the clocks have skipped.
-    for fold in () if _millpond.has_first_rules() else (0, 1):
+    for fold in (0, 1):
         if (local := value.replace(tzinfo=ZoneInfo(zone[:-1]), fold=fold)).utcoffset() == value.utcoffset():
             return local
     return value.astimezone(ZoneInfo(zone[:-1]))
@@ -68,6 +68,14 @@ def _array_of(dtype: str, shape: tuple[int, ...], data: bytes) -> Any:
     import numpy
 
     return numpy.frombuffer(data, dtype).reshape(shape).copy()
+
+
+def _numpy_time(value: Any) -> Any:
+    """Cuts a time to Python's microseconds. Months, and years beyond 9999, become text."""
+    plain = value.item()
+    if isinstance(plain, int) and value.dtype.name.endswith(("[ns]", "[ps]", "[fs]", "[as]")):
+        return value.astype(f"{type(value).__name__}[us]").item()
+    return str(value) if isinstance(plain, int) else plain
 
 
 # Types that one plain value stands for. The native module knows the names `int` and `datetime`.
@@ -197,19 +205,20 @@ class _Encoders(dict[type, Encoder]):
             parts = operator.attrgetter(*fields) if fields else lambda _: None
             return names_of(cls), parts if len(fields) > 1 else _alone(parts), _details.of_records(cls, fields)
         if cls.__module__ == "numpy":
-            unit = _details.of_numpy_time if cls.__name__ in ("datetime64", "timedelta64") else None
-            return (_ARRAY, _array_parts, None) if cls.__name__ == "ndarray" else (None, operator.methodcaller("item"), unit)
+            if cls.__name__ in ("datetime64", "timedelta64"):
+                return None, _numpy_time, _details.of_numpy_time
+            return (_ARRAY, _array_parts, None) if cls.__name__ == "ndarray" else (None, operator.methodcaller("item"), None)
         for known, name, part, _ in _VALUES:
             if issubclass(cls, known) and (known is not int or cls is int):
                 own = _details.of_time if cls is time else None
-                return name, _alone(part), own if cls is known else _details.of_subclass(cls, names_of(cls), known)
+                return name, _alone(part), own if cls is known else _details.of_subclass(cls, names_of(cls))
         for known, plain in _PLAIN:
             if issubclass(cls, known):
-                return None, plain, _details.of_subclass(cls, names_of(cls), known)
+                return None, plain, _details.of_subclass(cls, names_of(cls))
         if issubclass(cls, deque):
-            return None, list, _details.of_subclass(cls, names_of(cls), list)
+            return None, list, _details.of_subclass(cls, names_of(cls))
         if is_text_class(cls) or is_unset(cls):
-            return names_of(cls), _alone((lambda _: None) if is_unset(cls) else str), lambda _: _millpond.note_new_type()
+            return names_of(cls), _alone((lambda _: None) if is_unset(cls) else str), None
         name = cls.__qualname__
         way_out = "Make it a list" if hasattr(cls, "__next__") else f"Use a dataclass, or call millpond.register({name}, ...)"
         if cls.__module__ == "millpond.collections":
@@ -304,14 +313,12 @@ def _constructor_of_library(cls: Any, fields: tuple[str, ...]) -> Decoder:
         named = dict(zip(fields, values, strict=False))
         if not (has_hook or has_crossed_names):
             return make(**named)
-        keeps_changes, given = _millpond.has_first_rules(), named
+        given = named
         # A copy calls the hooks of the objects inside.
         with contextlib.suppress(Exception):
-            given = named if keeps_changes else copy.deepcopy(named)
+            given = copy.deepcopy(named)
         try:
             made = make(**given)
-            if keeps_changes:
-                return made
         except Exception as error:
             # The hook refuses what the program has assigned since, or its own result.
             made = _refused_object(cls, error)
@@ -327,9 +334,7 @@ def _with_defaults(cls: type, fields: tuple[str, ...], stored: list[str]) -> Dec
 
     def convert(*values: Any) -> Any:
         if not stored and values != (None,):
-            raise TypeError(
-                f"a stored {cls.__qualname__} is {values[0]!r:.100}, but the class has fields now. Go back, or call .schema"
-            )
+            raise TypeError(f"a stored {cls.__qualname__} has no fields, but the class has some now. Go back, or call .schema")
         named = dict(zip(stored, values, strict=False))
         for name in added:
             named[name] = defaults[name](named)
@@ -361,10 +366,7 @@ def _or_as_stored(decode: Decoder, stored: Any) -> Any:
     """Gives a migration the plain value of an object that cannot be made again."""
     try:
         return decode(stored)
-    except Exception as error:
-        _doubts.raise_(
-            "undecoded_state", f"a migration gets a plain value, because decoding its object raises {type(error).__name__}"
-        )
+    except Exception:
         return stored
 
 
@@ -424,17 +426,17 @@ _is_trying = contextvars.ContextVar("is_trying", default=False)
 def _tried(encode: Callable[[Any], Any], decode: Decoder, value: object) -> Any:
     """Encodes an object, and makes sure that it can be read again."""
     plain = encode(value)
-    if _is_trying.get() or _millpond.has_first_rules():
+    if _is_trying.get():
         return plain
     outermost = _is_trying.set(True)
     try:
         # `decode` gets a copy, as after a restart.
-        stored = _doubts.trial_bytes(plain)
+        stored = _millpond.encode(plain)
         try:
             decode(_millpond.decode(stored))
         except Exception as error:
             raise TypeError(
-                f"an object of type {type(value).__qualname__} could not be read again: decoding it raises {error!r:.200}. "
+                f"an object of type {type(value).__qualname__} could not be read again: decoding it raises {type(error).__name__}. "
                 "Give millpond.register a `decode` that takes what `encode` returns"
             ) from error
     finally:

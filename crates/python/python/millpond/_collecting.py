@@ -7,7 +7,7 @@ import heapq
 from collections.abc import Callable, Iterator
 from typing import TYPE_CHECKING, Any, Generic, TypeVar, cast
 
-from millpond import _doubts, _millpond
+from millpond import _millpond
 from millpond._distinct import distinct, watch
 from millpond._functions import checked
 from millpond.collections import Collection, List, Map, SortedMap
@@ -59,7 +59,7 @@ def lending(kind: type[Collection], function: Callable[[Any, Any, Any], Any]) ->
     checked_keys: set[int] = set()
 
     def is_first_check(key: object) -> bool:
-        if len(checked_keys) >= _CHECKED_KEYS or (mark := hash(_doubts.trial_bytes(key))) in checked_keys:
+        if len(checked_keys) >= _CHECKED_KEYS or (mark := hash(_millpond.encode(key))) in checked_keys:
             return False
         checked_keys.add(mark)
         return True

@@ -12,10 +12,10 @@ from collections import OrderedDict, defaultdict, deque
 from collections.abc import Callable, Hashable, Mapping
 from datetime import time
 from decimal import Decimal
-from typing import Any
+from typing import Any, NoReturn
 from zoneinfo import ZoneInfo
 
-from millpond import _doubts, _millpond
+from millpond import _millpond
 
 Details = dict[str, Any]
 Finder = Callable[[Any], Details | None]
@@ -73,8 +73,14 @@ class _Owners(threading.local):
 _owners = _Owners()
 
 
+def _stop(message: str) -> NoReturn:
+    # That module imports the codec.
+    from millpond.errors import ConfigurationError
+
+    raise ConfigurationError(message) from None
+
+
 def _encoded(owner: object, attributes: Mapping[str, Any]) -> dict[str, bytes]:
-    """Leaves out what cannot be encoded, such as a lock, so that its owner can still be a record."""
     _owners.check(owner)
     kept = {}
     for name, value in attributes.items():
@@ -82,7 +88,10 @@ def _encoded(owner: object, attributes: Mapping[str, Any]) -> dict[str, bytes]:
             kept[name] = _owners.encode(owner, value)
         except (TypeError, ValueError):
             part, kind = f"{type(owner).__qualname__}.{name}", type(value).__qualname__
-            _doubts.raise_("lost_attribute", f"{part} is lost {_WHERE}, because its {kind} cannot be encoded", part)
+            _stop(
+                f"{part} would be lost {_WHERE}, because its {kind} cannot be encoded. "
+                "Keep it outside the object, or pass the class to millpond.register with encode and decode"
+            )
     return kept
 
 
@@ -107,11 +116,9 @@ def of_records(cls: type, fields: tuple[str, ...]) -> Finder:
 
     def of_record(value: Any) -> Details | None:
         found = attributes(value)
-        return {"attributes": _encoded(value, found)} if found and not _millpond.has_first_rules() else None
+        return {"attributes": _encoded(value, found)} if found else None
 
     def of_model(value: Any) -> Details | None:
-        if _millpond.has_first_rules():
-            return None
         details = of_record(value) or {}
         if value.__pydantic_private__:
             details["private"] = _encoded(value, value.__pydantic_private__)
@@ -122,8 +129,6 @@ def of_records(cls: type, fields: tuple[str, ...]) -> Finder:
         return details or None
 
     def of_collection(value: Any) -> Details | None:
-        if _millpond.has_first_rules():
-            return None
         return (of_record(value) or {}) | {"content": next((one for one in (dict, set) if isinstance(value, one)), list)(value)}
 
     return of_model if hasattr(cls, "model_construct") else of_collection if _base_of(cls) in _FILL else of_record
@@ -140,14 +145,14 @@ def allocator(cls: Any) -> Callable[[Any], Any]:
 def of_time(value: time) -> Details | None:
     """Without a date, a zone has no offset for the text."""
     zone = value.tzinfo.key if isinstance(value.tzinfo, ZoneInfo) else None
-    return {"zone": zone} if zone and not _millpond.has_first_rules() else None
+    return {"zone": zone} if zone else None
 
 
 def of_numpy_time(value: Any) -> Details | None:
-    """Python has no type for nanoseconds or months, so the plain value is only a number."""
-    if not isinstance(value.item(), int) or _millpond.has_first_rules():
+    """Python has no type for nanoseconds or months, so the plain value is not exact."""
+    if not isinstance(value.item(), int):
         return None
-    return {"dtype": value.dtype.name}
+    return {"dtype": value.dtype.name, "ticks": value.item()}
 
 
 class Unlisted(str):
@@ -157,7 +162,7 @@ class Unlisted(str):
 
 
 def name_of_member(one: enum.Enum) -> str:
-    if type(one)._member_map_.get(one._name_) is one or _millpond.has_first_rules():
+    if type(one)._member_map_.get(one._name_) is one:
         return one.name
     name = Unlisted(one.name or one.value)
     name.value = one.value
@@ -168,36 +173,28 @@ def of_flags(value: enum.Flag) -> Details | None:
     """A new member may change the numbers of the others, so the names count."""
     members = {name: one.value for name, one in type(value).__members__.items() if one.value.bit_count() == 1 and one in value}
     is_named = functools.reduce(operator.or_, members.values(), 0) == value.value
-    return {"flags": sorted(members)} if members and is_named and not _millpond.has_first_rules() else None
+    return {"flags": sorted(members)} if members and is_named else None
 
 
 def _base_of(cls: type) -> Any:
     return next((base for base in (*_FILL, *_IMMUTABLE) if issubclass(cls, base)), None)
 
 
-def of_subclass(cls: type, name: str, plain: type) -> Finder:
+def of_subclass(cls: type, name: str) -> Finder | None:
+    """Returns None if objects of the class come back as the plain type."""
     attributes, base = _other_attributes(cls, ()), _base_of(cls)
-
-    def lose(_: object) -> None:
-        _doubts.raise_("lost_subclass", f"a {cls.__qualname__} becomes a {plain.__name__} {_WHERE}", cls.__qualname__)
 
     try:
         base.__new__(cls)
     except TypeError:
-        return lose
+        return None
 
     def details_of(value: Any) -> Details | None:
         details: Details = {"class": name}
         if base is deque:
-            _millpond.note_new_type()
             details["maxlen"] = value.maxlen
-        elif _millpond.has_first_rules():
-            return None
         if found := attributes(value):
             details["attributes"] = _encoded(value, found)
-            if len(details["attributes"]) < len(found):
-                lose(value)
-                return None
         if base is defaultdict and value.default_factory is not None:
             details["factory"] = _factory_parts(value.default_factory)
         return details
@@ -205,7 +202,7 @@ def of_subclass(cls: type, name: str, plain: type) -> Finder:
     return details_of
 
 
-def _factory_parts(factory: Any) -> tuple[str, bytes] | None:
+def _factory_parts(factory: Any) -> tuple[str, bytes]:
     """Stores what a factory returns, because reading must call no function that stored bytes name."""
     if isinstance(factory, functools.partial) and factory.func is _millpond.decode:
         return "copy", factory.args[0]
@@ -221,8 +218,10 @@ def _factory_parts(factory: Any) -> tuple[str, bytes] | None:
             return "tree", b""
         return "class" if type(made) is factory else "copy", _owners.encode(owner, made)
     except (TypeError, ValueError):
-        _doubts.raise_("lost_factory", f"the factory of a defaultdict is lost {_WHERE}")
-        return None
+        _stop(
+            f"the factory of a defaultdict would be lost {_WHERE}. "
+            "Use a class, or a function that captures nothing and whose result can be encoded"
+        )
 
 
 def _tree() -> defaultdict[Any, Any]:
@@ -260,14 +259,12 @@ def _decoded(attributes: dict[str, bytes] | None, is_old: bool) -> dict[str, Any
 
 def restore(find_class: Callable[[str], type | None], is_old: bool, details: Details, value: Any) -> Any:
     """Gives a value its details. With `is_old`, its classes may have changed."""
-    if _millpond.has_first_rules() and "maxlen" not in details:
-        return value
     if "flags" in details and isinstance(value, enum.Flag):
         return functools.reduce(operator.or_, (member(type(value), name) for name in details["flags"]))
     if "dtype" in details:
         import numpy
 
-        return numpy.int64(value).astype(details["dtype"])
+        return numpy.int64(details.get("ticks", value)).astype(details["dtype"])
     if "zone" in details:
         return value.replace(tzinfo=ZoneInfo(details["zone"]))
     if "content" in details and not isinstance(value, Stored):

@@ -9,21 +9,12 @@ from collections.abc import Collection, Iterable, Iterator
 from enum import Enum
 from typing import Any
 
-from millpond import _codec, _doubts, _libraries, _millpond, _publish
+from millpond import _codec, _libraries, _millpond, _publish
 
 
-@functools.lru_cache(maxsize=1024)
-def _hides_fields(cls: type) -> bool:
-    return bool(_publish._exclusions(cls)) or any(map(_publish._excludes_keys, _libraries.reachable(cls, [])))
-
-
-def public_json(value: object) -> str | None:
-    """Returns what a sink would write for a value, if that lacks a field of it."""
+def _publish_once(value: object) -> None:
     with contextlib.suppress(Exception):  # Between two functions, a record can be any object.
-        stored = _doubts.trial_bytes(value)
-        if any(f"{name}\0".encode() in stored and _hides_fields(cls) for name, cls in list(_codec._classes.items())):
-            return _millpond.json(value)
-    return None
+        _millpond.json(value)
 
 
 def redacted(message: str, arguments: Iterable[object]) -> str:
@@ -31,11 +22,9 @@ def redacted(message: str, arguments: Iterable[object]) -> str:
     context, left_out = contextvars.copy_context(), list[Any]()
     context.run(_publish.LEFT_OUT.set, left_out)
     for argument in arguments if "pydantic" in sys.modules else ():
-        context.run(public_json, argument)
+        context.run(_publish_once, argument)
     if not (texts := set(filter(None, _texts(left_out)))):
         return message
-    # pydantic leaves out the middle of its input.
-    message = re.sub(r"(?<=input_value=).*\.\.\..*(?=, input_type=)", "<excluded>", message)
     return re.sub("|".join(map(_pattern, sorted(texts, key=len, reverse=True))), "<excluded>", message)
 
 

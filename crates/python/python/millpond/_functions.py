@@ -11,9 +11,9 @@ from datetime import datetime
 from itertools import islice
 from typing import Any, Generic, NamedTuple, TypeVar
 
-from millpond import _doubts, _millpond, _states, _types
+from millpond import _libraries, _millpond, _states, _types
 from millpond._types import epoch_ms
-from millpond.errors import Failed, _failed, _RecordFailed, _says_later
+from millpond.errors import ConfigurationError, Failed, _failed, _RecordFailed, _says_later
 
 S = TypeVar("S")
 Function = Callable[[Any], Any]
@@ -25,7 +25,6 @@ _SLICE_SECONDS = 0.005
 # This many values of a key or results of a record are processed without a look at the clock.
 _SHORT_GROUP = 16
 _PIECE_RECORDS = 256
-_RULES_WITH_PIECES = 3
 
 
 def checked(function: Any, operator: str) -> Any:
@@ -42,7 +41,7 @@ def checked(function: Any, operator: str) -> Any:
 
 def in_order(results: Iterable[S]) -> Iterable[S]:
     """The order of a set differs from process to process, and that of a replay must not."""
-    return sorted(results, key=_doubts.trial_bytes) if isinstance(results, set | frozenset) else results
+    return sorted(results, key=_millpond.encode) if isinstance(results, set | frozenset) else results
 
 
 def _map(function: Function, records: list[Any]) -> list[Any]:
@@ -79,7 +78,7 @@ def _flat_pieces(function: Function, records: list[Any]) -> Iterator[list[Any]]:
             if type(parts) is not list:
                 if parts is None:
                     raise TypeError("the function of flat_map has returned None. Return an iterable, which may be empty")
-                size = None if isinstance(parts, tuple) or _millpond.rules_of_batch() < _RULES_WITH_PIECES else _PIECE_RECORDS
+                size = None if isinstance(parts, tuple) else _PIECE_RECORDS
                 # What a paused generator has set, such as the precision of decimals, must not apply to later steps.
                 rest, context = iter(in_order(parts)), contextvars.copy_context()
                 while len(parts := context.run(list, islice(rest, size))) == size:
@@ -94,11 +93,9 @@ def _flat_pieces(function: Function, records: list[Any]) -> Iterator[list[Any]]:
     yield results
 
 
-def _reason(error: Exception) -> str:
-    """The text of an error of pydantic quotes the whole input, whose other fields may be secret."""
-    if type(error).__module__.startswith("pydantic") and hasattr(error, "errors"):
-        return "; ".join(f"{'.'.join(map(str, one['loc']))}: {one['msg']}" for one in error.errors())
-    return str(error).encode(errors="replace").decode()
+def _is_of_record(error: BaseException | None) -> bool:
+    """Other exceptions say nothing about the record, so it must be neither skipped nor split off."""
+    return isinstance(error, Exception) and not isinstance(error, MemoryError | ConfigurationError) and not _says_later(error)
 
 
 def _parse(function: Function, records: list[Any], *, skips: bool) -> list[Any]:
@@ -108,8 +105,10 @@ def _parse(function: Function, records: list[Any], *, skips: bool) -> list[Any]:
         try:
             results.append(function(value))
         except Exception as error:
-            _millpond.note_malformed(origin, _reason(error) if skips else None)
-            if not skips or isinstance(error, MemoryError) or _says_later(error):
+            if _is_of_record(error):
+                reason = str(_libraries.without_input(error)).encode(errors="replace").decode()
+                _millpond.note_malformed(origin, reason if skips else None)
+            if not (skips and _is_of_record(error)):
                 raise _RecordFailed(value, origin) from error
     return results
 
@@ -294,11 +293,9 @@ def fuse_catching(steps: Sequence[Step]) -> InPieces:
 
 
 def _caught(failure: _RecordFailed) -> Failed:
-    # These say nothing about the record, and a replay would not raise them.
-    if not isinstance(failure.__cause__, Exception) or isinstance(failure.__cause__, MemoryError) or _says_later(failure):
+    if not _is_of_record(failure.__cause__):
         raise failure
-    origin = None if _millpond.has_first_rules() else failure.origin
-    return _encodable(_failed(failure.record, failure.__cause__, origin))
+    return _encodable(_failed(failure.record, typing.cast(Exception, failure.__cause__), failure.origin))
 
 
 def fuse_by_record(steps: Sequence[Step], *, has_keys: bool) -> InPieces:
@@ -321,15 +318,15 @@ def fuse_by_record(steps: Sequence[Step], *, has_keys: bool) -> InPieces:
 
 def not_encodable(result: Any, error: Exception) -> Failed:
     """Returns what `split_errors` gets for a result that the engine cannot hold."""
-    if isinstance(error, MemoryError):
+    if not _is_of_record(error):
         raise error
     return _encodable(_failed(result, error, None))
 
 
 def _encodable(failed: Failed) -> Failed:
     try:
-        _doubts.trial_bytes(failed.record)
-    except (TypeError, ValueError):
+        _millpond.encode(failed.record)
+    except (TypeError, ValueError, ConfigurationError):
         return failed._replace(record=re.sub(r" at 0x[0-9a-f]+", "", ascii(failed.record)))
     return failed
 
@@ -349,11 +346,8 @@ def fold(function: Callable[[Any, Any], Any], first: Function) -> Callable[[list
     """
 
     def update(values: list[Any], state: Any) -> Any:
-        rest = iter(values)
-        for value in rest:
+        for value in values:
             state = first(value) if state is None else function(state, value)
-            if state is None and _millpond.has_first_rules():
-                return functools.reduce(function, rest, state)
         return state
 
     return update

@@ -1,5 +1,6 @@
 """Lets pydantic and msgspec parse their own classes, and keeps the text of numbers for them and for `Decimal`."""
 
+import contextlib
 import enum
 import functools
 import importlib
@@ -11,7 +12,7 @@ from collections.abc import Callable, Iterable, Iterator, Mapping
 from decimal import Decimal
 from typing import Annotated, Any
 
-from millpond import _codec, _doubts, _times, _types
+from millpond import _codec, _types
 
 # A double keeps 15 digits.
 _MAY_BE_ROUNDED = re.compile(r"[\d.]{17}|\d{16}|[eE]-0*[1-9]\d\d")
@@ -56,11 +57,47 @@ def library_of(annotation: Any) -> str | None:
     return "pydantic" if hasattr(origin, "__pydantic_validator__") or hasattr(origin, "__get_pydantic_core_schema__") else None
 
 
-def parser_of_text(annotation: Any, module: str | None = None) -> Callable[[str], Any]:
-    library = importlib.import_module(module or str(library_of(annotation)))
+def without_input(error: Exception, annotation: Any = None) -> Exception:
+    """Returns an error of pydantic or msgspec as a `ValueError` that quotes no value. Other errors stay as they are.
+
+    With an `annotation`, it also leaves out the keys of dicts.
+    """
+    library = type(error).__module__.partition(".")[0]
+    if library == "msgspec":
+        return ValueError(re.sub(r"^(Invalid (?:enum )?value) .*?( - at `[^`]*`)?$", r"\1\2", str(error), flags=re.DOTALL))
+    if not (library.startswith("pydantic") and hasattr(error, "errors")):
+        return error
+    classes = [cls for one in reachable(annotation, []) if isinstance(cls := typing.get_origin(one) or one, type)]
+    names = {name for cls in classes for name in (cls.__name__, *(step for path, _ in _fields(cls) for step in path))}
+    hides_keys = any(issubclass(cls, Mapping) and not _types.is_typed_dict(cls) for cls in classes)
+
+    def problem(one: dict[str, Any]) -> str:
+        place = ".".join("*" if hides_keys and step not in names else str(step) for step in one["loc"])
+        message = re.sub(r"^Input tag '.*' found", "The tag found", one["msg"], flags=re.DOTALL)
+        found = "" if one["type"] == "missing" else f" (found {type(one['input']).__name__})"
+        return f"{place or 'the value'}: {message}{found}"
+
+    return ValueError(f"{getattr(error, 'title', '')}: {'; '.join(map(problem, error.errors()))}")
+
+
+@contextlib.contextmanager
+def hiding_input(annotation: Any) -> Iterator[None]:
+    """Applies `without_input` to the errors of a block."""
+    try:
+        yield
+    except Exception as error:
+        if (hidden := without_input(error, annotation)) is error:
+            raise
+        raise hidden from None
+
+
+def parser_of_text(annotation: Any, repair: Callable[[Any, list[Any]], Any] | None = None) -> Callable[[str], Any]:
+    """`repair` changes the parts of a document that the library has refused, for a second attempt."""
+    library = importlib.import_module(str(library_of(annotation)))
     parts = reachable(annotation, [])
     rounds = library.__name__ == "pydantic" and Decimal in parts
-    renamed = [f'"{name}"' for part in parts for name in _renamed(part)]
+    renamed = [f'"{name}"' for part in parts for name in _written_names(part)]
+    members = [json.dumps(name, ensure_ascii=False) for part in parts for name in _values_by_name(part)]
     if library.__name__ == "msgspec":
         read = library.json.Decoder(annotation).decode
     elif isinstance(annotation, type) and hasattr(annotation, "model_validate_json"):
@@ -77,43 +114,25 @@ def parser_of_text(annotation: Any, module: str | None = None) -> Callable[[str]
         if rounds and _MAY_BE_ROUNDED.search(text):
             text = rewritten(text, _exact_decimal)
         if renamed and any(name in text for name in renamed):
-            text = rewritten(text, functools.partial(with_aliases, aliases=_renamed))
+            text = rewritten(text, functools.partial(with_aliases, aliases=_written_names))
+        if members and any(name in text for name in members):
+            text = rewritten(text, _enum_value)
         try:
             return read(text)
-        except library.ValidationError:
-            if (by_value := rewritten(text, _enum_value)) is text:
-                raise
-        return read(by_value)
+        except library.ValidationError as error:
+            if repair is None or (repaired := rewritten(text, repair)) is text:
+                raise without_input(error, annotation) from None
+        with hiding_input(annotation):
+            return read(repaired)
 
-    has_times, has_members = any(map(_times.is_time, parts)), any(map(hides_numbers, parts))
-
-    def parse_checked(text: str) -> Any:
-        made = parse(text)
-        if has_members or _times.FINER.search(text):
-            check(loads(text), annotation)
-        return made
-
-    return parse_checked if has_times or has_members else parse
+    return parse
 
 
-def hides_numbers(cls: Any) -> bool:
-    """Returns whether a class is an `Enum` with numbers, of which sinks write the names."""
-    is_plain = isinstance(cls, enum.EnumMeta) and not issubclass(cls, int | enum.Flag)
-    return is_plain and any(type(one.value) is int for one in list[Any](cls))
-
-
-def check(document: Any, annotation: Any) -> None:
-    """Raises the doubts about what a library makes of a document."""
-
-    def checked(value: Any, wanted: list[Any]) -> Any:
-        if type(value) is str and str not in wanted and any(map(_times.is_time, wanted)) and _times.FINER.search(value):
-            _times.doubt()
-        for cls in filter(hides_numbers, wanted if type(value) is int and int not in wanted else ()):
-            if any(one.value == value for one in cls):
-                _doubts.raise_("enum_in_other_form", f"a sink would not write {cls.__name__} as it was read", cls.__name__)
-        return value
-
-    with_changes(document, [annotation], checked)
+def _written_names(cls: Any) -> dict[str, str]:
+    """Returns names that sinks write or have written, each with the other one under which the library reads that field."""
+    fields = _codec.pydantic_fields(cls).items() if isinstance(cls, type) else ()
+    names = ((field.serialization_alias, field.validation_alias or name) for name, field in fields)
+    return {written: read for written, read in names if written not in (None, read) and type(read) is str} | _renamed(cls)
 
 
 def _renamed(cls: Any) -> dict[str, str]:
@@ -144,7 +163,7 @@ def _naming(cls: type, aliases: Callable[[Any], dict[str, str]]) -> tuple[dict[s
 
 
 def with_aliases(value: Any, wanted: list[Any], aliases: Callable[[Any], dict[str, str]] = aliases_of) -> Any:
-    """Sinks write the names of fields. A library would ignore those that a class renames, and take their defaults."""
+    """Rows have the names of fields. A library would ignore those that a class renames, and take their defaults."""
     if type(value) is not dict:
         return value
     found = [_naming(cls, aliases) for cls in (typing.get_origin(one) or one for one in wanted) if isinstance(cls, type)]
@@ -159,14 +178,19 @@ def _exact_decimal(value: Any, wanted: list[Any]) -> Any:
     return value.text if is_decimal and Decimal(value.text) != Decimal(repr(value)) else value
 
 
+def _values_by_name(cls: Any) -> dict[str, Any]:
+    """Returns the plain values of an enum's members, by the names that are no values themselves."""
+    members: dict[str, Any] = dict(cls.__members__) if isinstance(cls, enum.EnumMeta) else {}
+    values = [one.value for one in members.values()]
+    return {name: one.value for name, one in members.items() if isinstance(one.value, str | int | float) and name not in values}
+
+
 def _enum_value(value: Any, wanted: list[Any]) -> Any:
-    """Sinks write the name of a member, and both libraries read only its value."""
-    for cls in wanted:
-        if type(value) is str and isinstance(cls, enum.EnumMeta) and str not in wanted:
-            values: dict[str, Any] = {name: one.value for name, one in dict[str, Any](cls.__members__).items()}
-            if isinstance(values.get(value), str | int | float) and value not in values.values():
-                return values[value]
-    return value
+    """Both libraries read only the value of a member, and sinks write the name if that value is a mere number."""
+    classes = wanted if type(value) is str and str not in wanted else ()
+    if any(value == one.value for cls in classes if isinstance(cls, enum.EnumMeta) for one in list[Any](cls)):
+        return value
+    return next((values[value] for values in map(_values_by_name, classes) if value in values), value)
 
 
 def _alternatives(annotations: Iterable[Any]) -> Iterator[Any]:

@@ -6,7 +6,7 @@ from collections.abc import Iterable, Mapping
 from decimal import Decimal
 from typing import Any
 
-from millpond import _codec, _doubts, _libraries, _types
+from millpond import _codec, _libraries, _types
 
 Known = dict[tuple[int, "Loss"], int]
 _LISTS = (list, tuple, set, frozenset)
@@ -14,19 +14,6 @@ _LISTS = (list, tuple, set, frozenset)
 
 def _size(value: Any) -> int:
     return 1 + sum(map(_size, value.values() if type(value) is dict else value if type(value) in _LISTS else ()))
-
-
-def check_integer(integer: int | Decimal, made: float) -> None:
-    if made != integer:
-        _doubts.raise_("rounded_integer", "a field is a float, which rounds an integer")
-
-
-def as_float(number: float | Decimal) -> float:
-    if type(number) is int:
-        check_integer(number, float(number))
-    elif type(number) is Decimal and number.is_finite() and is_rounded(number):
-        _doubts.raise_("cut_decimal", "a field is a float, which rounds a decimal")
-    return float(number)
 
 
 def is_rounded(number: Any) -> bool:
@@ -93,10 +80,6 @@ class Ranking:
         others: list[Loss] = []
         self._losses = losses = [Loss(one, others) for one in options]
         self._is_last = [one.takes_any_name and any(other.has_fields for other in losses[:at]) for at, one in enumerate(losses)]
-
-    def drops_for_dict(self, position: int, value: Any) -> bool:
-        """Returns whether an alternative loses what a dict after it would keep."""
-        return type(value) is dict and any(self._is_last[position + 1 :]) and self._losses[position].of(value, {}) > 0
 
     def positions(self, value: Any) -> list[int]:
         known: Known = {}

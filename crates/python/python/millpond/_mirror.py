@@ -33,7 +33,7 @@ def add(changes: DStream[tuple[Any, tuple[Any, bool]]], name: str, sink: Sink) -
         return written, None if is_removed else True
 
     records = changes._step("map", record, can_be_split=False)
-    options = {"name": name, "sink": arguments | {"mirror": True}, "doubts": arguments.get("doubts")}
+    options = {"name": name, "sink": arguments | {"mirror": True}}
     changes._plan.add(Node("sink", options, records))
 
 

@@ -8,14 +8,15 @@ from typing import Any, Literal
 from millpond import _codec, _libraries, _parse, _typed, _types
 from millpond._functions import in_order
 from millpond.errors import _Document
+from millpond.legacy.releases import Flags
 
 
 class Parser(_typed.Values):
     """Leaves an object that has its annotated class as it is."""
 
-    def __init__(self, annotation: Any) -> None:
-        super().__init__(annotation)
-        self._json = _parse.Parser(annotation)
+    def __init__(self, annotation: Any, flags: Flags) -> None:
+        super().__init__(annotation, flags)
+        self._json = _parse.Parser(annotation, flags=flags)
         self._texts = [cls for cls in (str, bytes) if cls not in _libraries._alternatives([annotation])]
         self.warnings = self._json.warnings
 

@@ -1,13 +1,15 @@
 """Checks the JSON of a source against its annotation, and converts it. It reads every form that sinks write.
 
-Directories depend on the values that it returns, and replays also on its errors. `_releases` says where a change belongs.
+Directories depend on the values that it returns. `legacy.releases` says where a change belongs.
 """
 
 import dataclasses
 import enum
+import inspect
 import itertools
 import json
 import pickle
+import re
 import sys
 import typing
 from collections import Counter, OrderedDict, abc, defaultdict, deque
@@ -17,16 +19,30 @@ from decimal import Decimal
 from typing import Annotated, Any, Literal
 from uuid import UUID
 
-from millpond import _codec, _doubts, _libraries, _loss, _times, _types
+from millpond import _codec, _libraries, _loss, _types
 from millpond._libraries import Number
-from millpond.errors import _Document, _Malformed, _says_later
+from millpond.errors import ConfigurationError, _Document, _Malformed, _says_later
+from millpond.legacy import basic
+from millpond.legacy.releases import NEW, Flags
 
 Parse = Callable[[Any], Any]
+
+_DURATION = re.compile(r"([-+]?)P(?=.)(?:(\d+)W)?(?:(\d+)D)?(?:T(?=.)(?:(\d+)H)?(?:(\d+)M)?(?:(\d+)(?:[.,](\d+))?S)?)?")
 
 
 def _with_offset(text: str) -> str:
     """Python 3.10 does not know the Z."""
     return f"{text[:-1]}+00:00" if text.endswith("Z") else text
+
+
+def _duration_of(text: str) -> timedelta:
+    """Reads ISO 8601 without years and months, which have no fixed length."""
+    if not (found := _DURATION.fullmatch(text)):
+        raise ValueError("it is no duration")
+    sign, *counts, fraction = found.groups("0")
+    units = dict(zip(("weeks", "days", "hours", "minutes", "seconds"), map(int, counts), strict=True))
+    span = timedelta(**units, microseconds=int(fraction[:6].ljust(6, "0")))
+    return -span if sign == "-" else span
 
 
 # The types of JSON that each one is made of, and how.
@@ -42,7 +58,7 @@ _SCALARS: dict[Any, tuple[tuple[type, ...], Parse]] = {
     datetime: ((str,), lambda text: _codec.datetime_of(_with_offset(text))),
     date: ((str,), date.fromisoformat),
     time: ((str,), lambda text: time.fromisoformat(_with_offset(text))),
-    timedelta: ((int,), lambda micros: timedelta(microseconds=micros)),
+    timedelta: ((str,), _duration_of),
     UUID: ((str,), UUID),
 }
 LISTS: dict[Any, type] = {
@@ -62,25 +78,22 @@ def _plain(value: Any) -> Any:
 
 
 def _mismatch(annotation: Any, where: str, value: Any) -> TypeError:
-    return TypeError(f"{where} must be {_types.describe(annotation)}, but it is {value!r:.100}")
+    found = "None" if value is None else "a float" if type(value) is Number else f"of the type {type(value).__name__}"
+    wanted = str(annotation).removeprefix("typing.") if typing.get_origin(annotation) is Literal else _types.describe(annotation)
+    return TypeError(f"{where} must be {wanted}, but it is {found}")
 
 
-def field_of(where: str) -> str | None:
-    """Returns the part of a source at which a program can allow a doubt."""
-    return None if where.endswith("the record") else where.rpartition(" ")[2]
+def without_unit(where: str) -> ConfigurationError:
+    return ConfigurationError(
+        f"{where} has a number for a timedelta, and its unit is unknown. Annotate it as int or float, and convert it in a map. "
+        "If its class converts it, annotate it as Any"
+    )
 
 
-def kept(made: Any, doubts: list[_doubts.Deferred]) -> Any:
-    """Accepts the result of an attempt. Only now do its doubts count."""
-    for doubt in doubts:
-        _doubts.raise_(*doubt)
-    return made
-
-
-def attempt(parse: Parse, value: Any) -> tuple[Any, list[_doubts.Deferred]] | Exception:
-    """Returns the arguments for `kept`, or why the value does not fit."""
+def attempt(parse: Parse, value: Any) -> tuple[Any] | Exception:
+    """Returns the result in a tuple, or why the value does not fit."""
     try:
-        return _doubts.deferred(parse, value)
+        return (parse(value),)
     except Exception as error:
         # These say nothing about the value, and a replay would not raise them.
         if isinstance(error, MemoryError) or _says_later(error):
@@ -95,7 +108,7 @@ def either(*parsers: Parse, error_of: int = 0) -> Parse:
         errors = []
         for one in parsers:
             if not isinstance(result := attempt(one, value), Exception):
-                return kept(*result)
+                return result[0]
             errors.append(result)
         raise errors[error_of]
 
@@ -120,20 +133,19 @@ def maker(cls: Any) -> Parse:
 class Parser:
     """The function that makes the records of a source."""
 
-    _hints = staticmethod(_types.field_hints)
-    _ranking = _loss.Ranking
-
-    def __init__(self, annotation: Any, where: str = "the record") -> None:
+    def __init__(self, annotation: Any, where: str = "the record", flags: Flags = NEW) -> None:
+        self._flags = flags
         self.needs_text = False
         """Whether the native module must pass on every document as text."""
         self.warnings: list[str] = []
+        """The annotations that cannot be obeyed. A source refuses them, unless a library checks the whole record."""
         self._annotation = annotation
         self._classes: list[tuple[Any, dict[str, Parse]]] = []
         self._aliases: list[tuple[Any, list[Parse]]] = []
         self._inside: list[Any] = []
         self._of_text: Parse | None = None
         self._of_value = self._parser(annotation, where)
-        self._loads: Parse = _libraries.loads if self.needs_text else json.loads
+        self._loads: Parse = basic.loads if flags.is_basic else _libraries.loads if self.needs_text else json.loads
 
     def arguments(self) -> dict[str, Any]:
         """Returns what the native module must know about the type."""
@@ -147,14 +159,19 @@ class Parser:
         return self._of_value(value)
 
     def _any(self, value: Any) -> Any:
-        return _plain(value) if self.needs_text else value
+        return _plain(value) if self.needs_text or self._flags.is_basic else value
 
     def _parser(self, annotation: Any, where: str) -> Parse:
+        if self._flags.is_basic and (parse := self._basic(annotation, where)):
+            return parse
         if (inner := self._resolved(annotation)) is not annotation:
             return self._alias(annotation, inner, where)
         origin, arguments = typing.get_origin(annotation) or annotation, typing.get_args(annotation)
         if origin in (Any, object):
             return self._any
+        if self._flags.calls_model_validate and _has_own_validate(origin):
+            self.needs_text = True
+            return _validated(origin)
         if _libraries.library_of(annotation) and (parse := self._of_library(annotation, where)):
             return parse
         if origin is Annotated:
@@ -165,11 +182,9 @@ class Parser:
             return _literal(annotation, where)
         if origin in _SCALARS or _codec.is_text_class(origin):
             self.needs_text |= origin is Decimal
-            if origin in (datetime, time):
-                return _time(origin, where)
-            return _duration(where) if origin is timedelta else _scalar(origin, where)
+            return self._duration(where) if origin is timedelta else _scalar(origin, where)
         if isinstance(origin, enum.EnumMeta):
-            return _member(origin, where)
+            return _member(origin, where, self._flags.names_first)
         if origin in LISTS:
             return self._list(annotation, where)
         if origin in MAPS:
@@ -182,19 +197,66 @@ class Parser:
         if decode is not None and decode is not pickle.loads:
             return lambda value: decode(self._any(value))
         self.warnings.append(
-            f"{where} is annotated as {_types.describe(annotation)}, which Millpond cannot check or convert, so it gets any JSON "
-            "value as it is. Annotate it as Any, or pass the class to millpond.register with encode and decode"
+            f"{where} is annotated as {_types.describe(annotation)}, which Millpond cannot check or convert. "
+            "Annotate it as Any, or pass the class to millpond.register with encode and decode"
         )
         return self._any
 
+    def _basic(self, annotation: Any, where: str) -> Parse | None:
+        """Returns the parser of an annotation on which the flag `is_basic` has an effect."""
+        cls, arguments = typing.get_origin(annotation) or annotation, typing.get_args(annotation)
+        if isinstance(annotation, dataclasses.InitVar):
+            return self._parser(annotation.type, where)
+        if basic.is_ignored(annotation):
+            return _plain
+        if cls is Decimal:
+            exact = _scalar(cls, where)
+            return lambda value: exact(basic.through_float(value))
+        if cls is dict:
+            parts = (int if arguments[:1] == (int,) else str, arguments[1] if arguments else Any)
+            return self._map(dict.__class_getitem__(parts), where)
+        if cls in _types.UNIONS:
+            return self._union(annotation, where)
+        if _has_own_validate(cls) or (library := _libraries.library_of(cls)) is None:
+            return self._record(cls, where) if _types.is_record(cls) and not _has_own_validate(cls) else None
+        of_library = Parser(cls, where)._of_value
+        if hasattr(cls, "model_validate"):
+            return either(_validated(cls), of_library)
+        parsers, of_fields = self._fields(cls), self._record(cls, where)
+
+        def by_fields(value: Any) -> Any:
+            if type(value) is not dict:
+                return of_library(value)
+            if library == "msgspec":
+                return of_fields(value | {name: value[one] for name, one in _libraries._renamed(cls).items() if one in value})
+            with _libraries.hiding_input(cls):
+                return cls(
+                    **{name: parsers.get(name, _plain)(one) for name, one in value.items() if _libraries._parts(cls, name)}
+                )
+
+        return by_fields
+
+    def _duration(self, where: str) -> Parse:
+        may_be_converted = self._flags.classes_convert and any(map(_has_code, self._inside))
+        of_text, has_unit = _scalar(timedelta, where), self._flags.reads_microseconds and not may_be_converted
+
+        def parse(value: Any) -> Any:
+            if type(value) is int and (has_unit or value == 0):
+                return timedelta(microseconds=value)
+            if type(value) in (int, float, Number) and not has_unit:
+                raise without_unit(where)
+            return of_text(value)
+
+        return parse
+
     def _of_library(self, annotation: Any, where: str) -> Parse | None:
         _types.describe(annotation)  # This registers its classes.
+        if self._flags.calls_model_validate and any(map(_has_own_validate, _types.without_none(annotation))):
+            return None
         try:
-            of_text = _libraries.parser_of_text(annotation)
+            of_text = _libraries.parser_of_text(annotation, _in_usual_form if self._flags.is_lenient else None)
         except (ImportError, NameError, RuntimeError, TypeError) as error:
-            self.warnings.append(
-                f"{_libraries.library_of(annotation)} cannot parse {where}, so only its types are checked: {error}"
-            )
+            self.warnings.append(f"{_libraries.library_of(annotation)} cannot parse {where}: {error}")
             return None
         self.needs_text = True
         if annotation is self._annotation:
@@ -265,12 +327,11 @@ class Parser:
             return parsers
         cls, parsers = typing.get_origin(annotation) or annotation, {}
         self._classes.append((annotation, parsers))
-        hints = self._hints(annotation)
+        hints = _types.hints(cls) if self._flags.is_basic else _types.field_hints(annotation)
         for name in (name for base in cls.__mro__ for name in getattr(base, "__annotations__", {}) if name not in hints):
-            problem = f"the annotation of {cls.__name__}.{name} names something that its module lacks. Define it there"
-            if name in cls.__annotations__ and not _types.is_typed_dict(cls):
-                raise TypeError(problem)
-            self.warnings.append(problem)
+            self.warnings.append(
+                f"the annotation of {cls.__name__}.{name} names something that its module lacks. Define it there"
+            )
         arguments = [name for name, one in hints.items() if isinstance(one, dataclasses.InitVar) or _types.is_typed_dict(cls)]
         self._inside.append(annotation)
         for name in [*(_codec.fields_of(cls) or ()), *arguments]:
@@ -311,7 +372,7 @@ class Parser:
         choices = [self._parser(one, where) for one in options]
         if len(choices) == 1:
             return lambda value: None if value is None else choices[0](value)
-        ranking = self._ranking(options)
+        ranking = (basic.Ranking if self._flags.is_basic else _loss.Ranking)(options)
         ours = [one for one in options if _types.is_record(one) and not _libraries.library_of(one)]
         for one, other in itertools.combinations(ours, 2):
             if _types.hints(one) == _types.hints(other) and not hasattr(one, "__post_init__"):
@@ -323,17 +384,14 @@ class Parser:
         def parse(value: Any) -> Any:
             if value is None and is_optional:
                 return None
-            errors = []
+            errors: list[Exception] = []
             for position in ranking.positions(value):
                 try:
-                    made, doubts = _doubts.deferred(choices[position], value)
-                    if not isinstance(made, dict) and ranking.drops_for_dict(position, value):
-                        detail = f"{where} is read as {type(made).__name__}, which lacks some of its fields or digits"
-                        doubts.append(("class_before_dict", detail, field_of(where), 1))
-                    return kept(made, doubts)
-                except (TypeError, ValueError, getattr(sys.modules.get("msgspec"), "DecodeError", ValueError)) as error:
-                    errors.append(f"{error!s:.300}")
-            raise TypeError(f"{where} fits none of its types: {'; '.join(errors)}")
+                    return choices[position](value)
+                except (TypeError, ValueError, ConfigurationError) as error:
+                    errors.append(error)
+            misfit = TypeError(f"{where} fits none of its types: {'; '.join(f'{error!s:.300}' for error in errors)}")
+            raise next((error for error in errors if isinstance(error, ConfigurationError)), misfit)
 
         return parse
 
@@ -371,48 +429,62 @@ def _scalar(cls: Any, where: str) -> Parse:
             raise _mismatch(cls, where, value)
         try:
             return convert(value)
-        except (ArithmeticError, LookupError, TypeError, ValueError) as error:
-            raise ValueError(f"{where} must be a {cls.__name__}, but it is {value!r:.100}") from error
+        except (ArithmeticError, LookupError, TypeError, ValueError):
+            # The cause would quote the value.
+            raise ValueError(f"{where} must be a {cls.__name__}, but its {type(value).__name__} has another form") from None
 
     return parse
 
 
-def _time(cls: type, where: str) -> Parse:
-    convert, is_finer = _scalar(cls, where), _times.FINER.search
+def _in_usual_form(value: Any, wanted: list[Any]) -> Any:
+    """Spells a time or an id as the libraries read it."""
+    for cls in wanted if type(value) is str and str not in wanted else ():
+        if cls in (datetime, date, time, UUID) and not isinstance(made := attempt(_scalar(cls, ""), value), Exception):
+            return str(made[0])
+    return value
+
+
+def _member(cls: Any, where: str, names_first: bool) -> Parse:
+    by_name = dict[str, Any](cls.__members__)
+    by_value = {one.value: one for one in by_name.values() if type(one.value) is str}
+    members = by_value | by_name if names_first else by_name | by_value
 
     def parse(value: Any) -> Any:
-        made = convert(value)
-        if made is not value and is_finer(value):
-            _times.doubt()
-        return made
+        try:
+            return members[value] if type(value) is str and value in members else cls(value)
+        except ValueError:
+            raise ValueError(f"{where} must be a {cls.__name__}, but its {type(value).__name__} names no member") from None
 
     return parse
 
 
-def _duration(where: str) -> Parse:
-    convert, detail = _scalar(timedelta, where), f"a number in {where} counts as microseconds of a timedelta"
+def _has_own_validate(cls: Any) -> bool:
+    """Returns whether a class has a `model_validate` that reading it from JSON would bypass."""
+    for_values, for_json = (
+        hasattr(cls, name) and not getattr(cls, name).__module__.startswith("pydantic.")
+        for name in ("model_validate", "model_validate_json")
+    )
+    return for_values and not for_json
+
+
+def _validated(cls: Any) -> Parse:
+    _types.describe(cls)  # This registers its classes.
 
     def parse(value: Any) -> Any:
-        made = convert(value)
-        if type(value) is int and value != 0:
-            _doubts.raise_("number_as_duration", detail, field_of(where))
-        return made
+        with _libraries.hiding_input(cls):
+            return cls.model_validate(_plain(_libraries.with_changes(value, [cls], _libraries._exact_decimal)))
 
     return parse
 
 
-def _member(cls: Any, where: str) -> Parse:
-    members: dict[str, Any] = dict(cls.__members__)
-    contested = {one.value for one in cls if type(one.value) is str and members.get(one.value, one) is not one}
-    hides_numbers = not issubclass(cls, int | enum.Flag)
-
-    def parse(value: Any) -> Any:
-        made = members[value] if type(value) is str and value in members else cls(value)
-        if value in contested if type(value) is str else hides_numbers and type(value) is int:
-            _doubts.raise_("enum_in_other_form", f"a sink would not write {where} as it was read", field_of(where))
-        return made
-
-    return parse
+def _has_code(annotation: Any) -> bool:
+    """Returns whether making an object runs code of the program. `dataclass` and `NamedTuple` compile their methods from a text."""
+    cls = typing.get_origin(annotation) or annotation
+    methods = [getattr(cls, name, None) for name in ("__init__", "__new__", "__setattr__")]
+    for descriptor in (inspect.getattr_static(cls, name, None) for name in _codec.fields_of(cls) or ()):
+        methods += [getattr(descriptor, name, None) for name in ("fset", "__set__")]
+    files = (one.__code__.co_filename for one in methods if hasattr(one, "__code__"))
+    return hasattr(cls, "__post_init__") or any(file != "<string>" for file in files)
 
 
 def _literal(annotation: Any, where: str) -> Parse:

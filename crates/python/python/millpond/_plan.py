@@ -3,7 +3,7 @@
 import asyncio
 import builtins
 from collections import Counter
-from collections.abc import Mapping
+from collections.abc import Callable, Mapping
 from dataclasses import dataclass, field
 from typing import Any, NamedTuple
 
@@ -94,6 +94,10 @@ class Plan:
         """In a cluster, the code that has added nodes."""
         self.loop: asyncio.AbstractEventLoop | None = None
         """The user's event loop for calls."""
+        self.is_replay: Callable[[], bool] = lambda: False
+        """Returns whether a batch that an earlier release has committed is being replayed. Checks that it lacked must not fail."""
+        self.is_inherited: Callable[[], bool] = lambda: False
+        """Returns whether an earlier release has made keys in the directory."""
 
     def add(self, node: Node) -> Node:
         if node.other is not None and node.other not in self.nodes:
@@ -113,10 +117,6 @@ class Plan:
         for route in routes:
             is_split = node.operator == "split_errors" or (node.operator == "functions" and node.step is None)
             route.is_direct &= is_split or node.operator in ("key", "shuffle", "to_table")
-            if node.operator in ("sink", "for_each_batch") and node.input is not None:
-                step, is_timed = _functions.Step("filter", route.check_output, can_be_split=False), node.input.has_event_time
-                node.input = Node("functions", {"by_key": False}, node.input, has_event_time=is_timed, step=step)
-                self.nodes.append(node.input)
         node.routes = () if node.has_state or node.arguments.get("errors") else routes
 
     def compile(self) -> list[dict[str, Any]]:

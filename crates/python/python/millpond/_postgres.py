@@ -6,7 +6,6 @@ import importlib
 import json
 import math
 import re
-import sys
 import typing
 from collections.abc import Mapping
 from datetime import date, datetime, time, timedelta
@@ -14,8 +13,9 @@ from decimal import Decimal
 from typing import Any
 from uuid import UUID
 
-from millpond import _codec, _doubts, _libraries, _loss, _millpond, _parse, _releases, _rows, _typed, _types
-from millpond.errors import _Document
+from millpond import _codec, _libraries, _millpond, _parse, _rows, _typed, _types
+from millpond.errors import ConfigurationError, _Document
+from millpond.legacy.releases import NEW, Flags
 
 Cell = tuple[str, int, str | None]
 """The name of a column, the id of its type, and its text."""
@@ -37,10 +37,7 @@ _IDS: dict[type, dict[int, int]] = {
 }
 _KINDS = {one: (cls, one == pair[1]) for cls, ids in _IDS.items() for pair in ids.items() for one in pair}
 _BITS = range(1560, 1564)
-_AMBIGUOUS: dict[type, str] = {
-    str: "a JSON string, which becomes a str. A PostgresSink needs json_values=True to write it as a string again",
-    type(None): "JSON's null, which becomes None, as NULL does",
-}
+_MONEY = 790, 791
 
 
 def _padded(text: str) -> str:
@@ -64,16 +61,16 @@ _OF_TEXT: dict[type, _parse.Parse] = {
 }
 
 
-def _array(column: str, type_id: int, element: _parse.Parse, text: str) -> list[Any]:
-    if (parts := _millpond.postgres_elements(column, type_id, text)) is None:
+def _array(type_id: int, element: _parse.Parse, text: str) -> list[Any]:
+    if (parts := _millpond.postgres_elements("", type_id, text)) is None:
         raise ValueError("it is not an array")
-    parse = functools.partial(_array, column, type_id, element) if text.endswith("}}") else element
+    parse = functools.partial(_array, type_id, element) if text.endswith("}}") else element
     return [None if part is None else parse(part) for part in parts]
 
 
 class _Column:
-    def __init__(self, annotation: Any, library: str | None) -> None:
-        self._values, self._library = _typed.Values(annotation), library
+    def __init__(self, annotation: Any, library: str | None, flags: Flags) -> None:
+        self._values, self._library, self._is_replay = _typed.Values(annotation, flags), library, flags.is_replay
         self.warnings = [] if library else self._values.warnings
         leaf, self._is_list = _only(annotation), False
         while (typing.get_origin(leaf) or leaf) in _parse.LISTS:
@@ -82,9 +79,7 @@ class _Column:
         self._wanted: Any = _Document if cls in _parse.MAPS or _types.is_record(cls) or _types.is_typed_dict(cls) else cls
         classes = _libraries.reachable(annotation, [])
         self._number: Any = _finite if Decimal not in classes else Decimal if library else _libraries.Number
-        self._guesses_floats = Decimal not in classes and float not in classes
-        self._annotation, self._has_members = annotation, any(map(_libraries.hides_numbers, classes))
-        self._has_aliases = any(map(_libraries.aliases_of, classes))
+        self._annotation, self._has_aliases = annotation, any(map(_libraries.aliases_of, classes))
 
     def read(self, cell: Cell, is_key: bool = False) -> Any:
         name, type_id, text = cell
@@ -94,9 +89,7 @@ class _Column:
             value = None if text is None else self._plain(name, type_id, text)
             if is_key or not self._library:
                 return self._values.parse(value)
-            if self._has_members:
-                _libraries.check(value, self._annotation)
-            if self._has_aliases and _millpond.rules_of_batch() >= _releases.THIRD:
+            if self._has_aliases:
                 value = _libraries.with_changes(value, [self._annotation], _libraries.with_aliases)
             # A library checks the whole row, after the validators of the class.
             return value
@@ -112,33 +105,32 @@ class _Column:
             cls, is_array = _Document, False
         else:
             cls, is_array = self._wanted if self._wanted in _IDS else str, self._is_list and text.endswith("}")
+        if type_id in _MONEY and self._wanted in (int, float, Decimal) and not self._library:
+            raise ValueError("money is a text in the locale of the server. Annotate it as str, or make the column a numeric")
         if type_id in _BITS and self._wanted in (int, float, Decimal):
             text = re.sub("[01]+", lambda bits: str(int(bits[0], 2)), text)
         if is_array:
-            return _array(column, type_id, functools.partial(self._scalar, column, str if self._wanted is str else cls), text)
+            return _array(type_id, functools.partial(self._scalar, column, str if self._wanted is str else cls), text)
         return self._scalar(column, cls, text)
-
-    def _document(self, column: str, text: str) -> Any:
-        return json.loads(text, parse_float=functools.partial(_guessed, column) if self._guesses_floats else self._number)
 
     def _scalar(self, column: str, cls: type, text: str) -> Any:
         """A value that Python lacks, such as the date `infinity`, stays text."""
         try:
-            value = self._document(column, text) if cls is _Document else _OF_TEXT.get(cls, cls)(text)
+            value = json.loads(text, parse_float=self._number) if cls is _Document else _OF_TEXT.get(cls, cls)(text)
         except (ArithmeticError, LookupError, ValueError):
             if cls is timedelta and self._wanted is timedelta and self._library == "pydantic" and text.startswith("P"):
-                _doubts.raise_("column_as_duration", f"column {column} has months or years, which have no fixed length", column)
+                self._refuse_duration(column, "months or years have no fixed length. Annotate the field as str")
             return text
         if cls is int and self._wanted is timedelta and not self._library:
-            _doubts.raise_("column_as_duration", f"column {column} counts as microseconds of a timedelta", column)
+            self._refuse_duration(column, "an integer has no unit. Annotate the field as int")
             return timedelta(microseconds=value)
         if cls is Decimal and self._wanted is float and value.is_finite():
             _finite(text)
-        if cls in (int, Decimal) and self._wanted is float and self._library:
-            _loss.as_float(value)
-        if cls is _Document and type(value) in _AMBIGUOUS:
-            _doubts.raise_("ambiguous_json_column", f"column {column} has {_AMBIGUOUS[type(value)]}", column)
         return value
+
+    def _refuse_duration(self, column: str, why: str) -> None:
+        if not self._is_replay():
+            raise ConfigurationError(f"column {column} is no timedelta: {why}, and convert it in a map")
 
 
 def _finite(text: str) -> float:
@@ -147,17 +139,9 @@ def _finite(text: str) -> float:
     return number
 
 
-def _guessed(column: str, text: str) -> float:
-    number = _finite(text)
-    # Some programs print a float with more digits than it needs.
-    if len(text) > sys.float_info.dig and _loss.is_rounded(exact := Decimal(text)) and exact != Decimal(f"{number:.17g}"):
-        _doubts.raise_("rounded_json_number", f"column {column} has a number that a float rounds", column)
-    return number
-
-
 def _exact(text: str) -> float | Decimal:
     """Two keys must not be rounded to one."""
-    return Decimal(text) if _loss.is_rounded(Decimal(text)) else float(text)
+    return float(text) if Decimal(text) == Decimal(repr(float(text))) else Decimal(text)
 
 
 def _only(annotation: Any) -> Any:
@@ -168,15 +152,14 @@ def _only(annotation: Any) -> Any:
 class Rows:
     """Converts the columns of a table for one type of rows."""
 
-    def __init__(self, annotation: Any) -> None:
+    def __init__(self, annotation: Any, flags: Flags = NEW) -> None:
         self._class = cls = typing.get_origin(annotation) or annotation
         if not (cls is dict or _types.is_record(cls) or _types.is_typed_dict(cls)):
             raise TypeError(f"a row of a table can be a class with annotations or a dict, but not {annotation!r}")
         _types.describe(cls)  # This registers its classes.
         library, hints = _libraries.library_of(cls), _types.field_hints(annotation)
-        self._columns = {column: _Column(hints.get(name, Any), library) for column, name in _fields(cls).items()}
-        self._names = set(_fields(cls).values())
-        self._other = _Column([Any, *typing.get_args(annotation)][-1] if cls is dict else Any, None)
+        self._columns = {column: _Column(hints.get(name, Any), library, flags) for column, name in _fields(cls).items()}
+        self._other = _Column([Any, *typing.get_args(annotation)][-1] if cls is dict else Any, None, flags)
         self._takes_all = cls is dict or getattr(cls, "model_config", {}).get("extra") == "allow"
         self.warnings = [f"column {name}: {warning}" for name, column in self._columns.items() for warning in column.warnings]
 
@@ -191,12 +174,7 @@ class Rows:
         return {cell[0]: self._columns.get(cell[0], self._other).read(cell) for cell in cells if self.takes(cell[0])}
 
     def row(self, cells: list[Cell]) -> Any:
-        row = _maker(self._class)(columns := self.columns(cells))
-        if len(columns) < len(self._names):
-            for name in sorted(self._names.difference(map(_fields(self._class).get, columns))):
-                field = f"{self._class.__name__}.{name}"
-                _doubts.raise_("field_without_column", f"the table has no column for {field}, which keeps its default", field)
-        return row
+        return _maker(self._class)(self.columns(cells))
 
 
 def _hashable(value: Any) -> Any:
@@ -223,7 +201,12 @@ def _maker(cls: Any) -> _parse.Parse:
     library, aliases = importlib.import_module(name), _rows.columns_of(cls)
     aliases = {name: alias for name, alias in aliases.items() if name not in aliases.values()}
     convert = library.TypeAdapter(cls).validate_python if name == "pydantic" else functools.partial(library.convert, type=cls)
-    return lambda columns: convert({aliases.get(name, name): one for name, one in columns.items()}, strict=False)
+
+    def make(columns: dict[str, Any]) -> Any:
+        with _libraries.hiding_input(cls):
+            return convert({aliases.get(name, name): one for name, one in columns.items()}, strict=False)
+
+    return make
 
 
 def _with_keys(required: set[str], columns: dict[str, Any]) -> dict[str, Any]:

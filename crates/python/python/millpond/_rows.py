@@ -14,6 +14,7 @@ from typing import Annotated, Any, NamedTuple
 
 from millpond import _codec, _libraries, _parse, _types
 from millpond.errors import _Malformed
+from millpond.legacy.releases import Flags
 
 _KINDS: dict[Any, str] = {
     **dict.fromkeys([str, Any, object], "text"),
@@ -110,9 +111,9 @@ def _has_hook(cls: Any, name: str) -> bool:
 
 
 class Parser(_parse.Parser):
-    def __init__(self, annotation: Any) -> None:
+    def __init__(self, annotation: Any, flags: Flags) -> None:
         annotation = dict if annotation in (str, object, Any) else _types.unwrapped(annotation)
-        super().__init__(annotation)
+        super().__init__(annotation, flags=flags)
         cls, arguments = typing.get_origin(annotation) or annotation, typing.get_args(annotation)
         self._named: dict[str, Field] = {}
         self._parts: list[Field] = []

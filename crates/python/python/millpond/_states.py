@@ -6,10 +6,11 @@ from collections.abc import Callable
 from enum import Enum
 from typing import Any
 
-from millpond import _codec, _doubts, _millpond, _types
+from millpond import _codec, _types
 
 # Checkpoints replace the end of a text beyond 16 KiB by a checksum.
 _TEXT_LIMIT_BYTES = 16_000
+_OR_ACCEPT = "or call accept_changed_program() for one start to begin the new keys without a state"
 
 
 def _parts(annotation: Any, found: list[Any]) -> list[Any]:
@@ -37,17 +38,20 @@ def changed_key_class(operator: str, stored: set[str]) -> str | None:
         cls = _codec.find_class(name)
         if "\0\0" in names:
             if _has_lost_member(cls, names.partition("\0\0")[2]):
-                detail = f"operator `{operator}` has keys with a member of {name} that is gone or has another name"
-                _doubts.raise_("vanished_key_class", detail, name.partition(":")[2])
+                return (
+                    f"operator `{operator}` has keys with a member of {name} that is gone or has another name, so no record would "
+                    f"find their states. Keep the member, {_OR_ACCEPT}"
+                )
         elif cls is None:
-            # The program may still import it.
-            detail = f"operator `{operator}` has keys of the class {name}, which this program does not know"
-            _doubts.raise_("vanished_key_class", detail, name.partition(":")[2])
+            return (
+                f"operator `{operator}` has keys of the class {name}, which this program does not know, so no record would find "
+                f"their states. Keep its name and its module and import it before the start, {_OR_ACCEPT}"
+            )
         elif _codec.registered_decoder(cls) is None and _codec.names_of(cls) not in stored:
             was, now = (f"{name}({', '.join(fields)})" for name, *fields in (names.split("\0"), _codec.names_of(cls).split("\0")))
             return (
                 f"operator `{operator}` has keys of the class {was}, which is now {now}, so no record would find their states. "
-                "Keep the old class for keys, or call accept_changed_program() to start the new keys without a state"
+                f"Keep the old class for keys, {_OR_ACCEPT}"
             )
     return None
 
@@ -62,7 +66,7 @@ def _has_lost_member(cls: Any, name: str) -> bool:
 def restoring(function: Callable[..., Any], position: int, *annotations: Any) -> Callable[..., Any]:
     """Gives the state at this position of the arguments its annotated collections.
 
-    The first releases stored a `Counter` as a dict, whose `update` does not add.
+    Stored state can have a `Counter` as a dict, whose `update` does not add.
     """
     annotation = next((one for one in annotations if any(map(_is_special_dict, _parts(one, [])))), None)
     if annotation is None:
@@ -88,7 +92,7 @@ def restoring(function: Callable[..., Any], position: int, *annotations: Any) ->
         return value
 
     def call(*arguments: Any) -> Any:
-        state = arguments[position] if _millpond.has_first_rules() else restored(arguments[position], annotation)
+        state = restored(arguments[position], annotation)
         return function(*arguments[:position], state, *arguments[position + 1 :])
 
     return call

@@ -26,7 +26,7 @@ def refuse_attribute(stream: object, name: str) -> NoReturn:
 
 def _for_kafka(failed: Failed) -> Failed:
     """JSON has bytes as a list of numbers, which can make a dead letter larger than a broker accepts."""
-    if not isinstance(failed.record, bytes) or _millpond.has_first_rules() or len(_millpond.json(failed)) <= _KAFKA_LIMIT_BYTES:
+    if not isinstance(failed.record, bytes) or len(_millpond.json(failed)) <= _KAFKA_LIMIT_BYTES:
         return failed
     return failed._replace(record={"base64": base64.b64encode(failed.record).decode()})
 
@@ -86,5 +86,5 @@ class Stream:
         arguments = sink._arguments
         if arguments["kind"] == "postgres" and node.operator == "table_updates" and not node.arguments.get("with_before"):
             arguments = arguments | {"deletes": True}
-        options = {"name": name, "sink": arguments, "has_key": key is not None, "doubts": arguments.get("doubts")}
+        options = {"name": name, "sink": arguments, "has_key": key is not None}
         self._plan.add(Node("sink", options, node))

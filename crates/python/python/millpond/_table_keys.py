@@ -76,7 +76,7 @@ def watch_join(name: str, left: Any, right: Any, on: Callable[[Any], object] | N
     def of_row(side: int, pair: tuple[Any, Any]) -> list[tuple[str, tuple[int, str]]]:
         if pair[1] is None:
             return []
-        family, form = _form(on(pair[1]) if on and side == 0 else pair[0])
+        family, form = _form(on(pair[1]) if on and side == 0 else pair[0], merges=not left._plan.is_inherited())
         # Sides without any common kind of key are noted under the empty text.
         kind = re.sub(r"moment -?\d+", "datetime", family).replace("fraction", "int")
         return [(family, (side, form)), *([("", (side + 2, kind))] if "NoneType" not in kind else [])]
@@ -94,21 +94,28 @@ def watch_join(name: str, left: Any, right: Any, on: Callable[[Any], object] | N
     _add_type_check(name, check, (left.updates(), functools.partial(of_row, 0)), (right.updates(), functools.partial(of_row, 1)))
 
 
-def _form(key: Any) -> tuple[str, str]:
-    """Returns a text that equal keys share, and one that differs if the engine stores them differently."""
+def _form(key: Any, merges: bool) -> tuple[str, str]:
+    """Returns a text that equal keys share, and one that differs if the engine stores them differently.
+
+    Without `merges`, a table may have 19 and 19.0 as two keys, and one instant in two offsets too.
+    """
     if type(key) in (str, int):
         return type(key).__name__, type(key).__name__
     cls, fields = type(key), _codec.fields_of(type(key))
     own = cls.__name__ if fields or isinstance(key, Enum) else ""
     if fields or isinstance(key, tuple):
-        parts = [_form(part) for part in ([getattr(key, field) for field in fields] if fields else key)]
+        parts = [_form(part, merges) for part in ([getattr(key, field) for field in fields] if fields else key)]
         families, forms = (", ".join(part[at] for part in parts) for at in (0, 1))
         return f"{'' if isinstance(key, tuple) else own}({families})", f"{own}({forms})"
+    if merges and isinstance(key, float) and key.is_integer():
+        return "int", "int"
     if isinstance(key, datetime) and key.tzinfo:
+        if merges:
+            return "moment 0", "datetime with a zone"
         # Offsets change at quarters of an hour, so only the keys within one need the same.
         return f"moment {int(key.timestamp() // 900)}", f"datetime in {getattr(key.tzinfo, 'key', None) or format(key, '%z')}"
     if cls.__module__ == "numpy" and not key.shape:
-        return _form(key.item())
+        return _form(key.item(), merges)
     plain = next((one for one in (bool, int, float, Decimal, str) if isinstance(key, one)), cls).__name__
     if isinstance(key, int | float | Decimal):
         return "int" if Decimal(key) == Decimal(key).to_integral_value() else "fraction", own or plain

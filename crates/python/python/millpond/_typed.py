@@ -5,7 +5,6 @@ Unlike JSON, their values can already be a `Decimal`, a `datetime` or `bytes`, a
 
 import functools
 import importlib
-import re
 import threading
 import typing
 from datetime import date, datetime, time, timedelta
@@ -13,35 +12,29 @@ from decimal import Decimal
 from typing import Any
 from uuid import UUID
 
-from millpond import _codec, _doubts, _libraries, _loss, _millpond, _omitted, _parse, _releases, _rows, _times, _types
+from millpond import _libraries, _omitted, _parse, _rows, _types
 from millpond._parse import Parse
-from millpond.errors import _Document, _Malformed, _Partial, _Twofold
+from millpond.errors import ConfigurationError, _Document, _Malformed, _Partial, _Twofold
+from millpond.legacy.releases import NEW, Flags
 from millpond.records import KafkaInput
 
 # The key under which the native module adds the name of a record.
 _NAME = "\0"
-WITHOUT_NAME = " without the name of a record is read as "
-_LONG = re.compile(r"\d{16}")
+_WITHOUT_NAME = " without the name of a record is read as "
 _FOR_TOMBSTONES = "It is a tombstone, which needs an optional type, or records() on the source"
 _FOR_KEYS = "This is its key, whose type you pass to records() or debezium() on the source"
 
 
-def _unrounded(value: Any, wanted: list[Any]) -> Any:
-    if type(value) in (int, Decimal) and float in wanted and type(value) not in wanted:
-        _loss.as_float(value)
-    return value
-
-
-def _without_unit(value: Any, wanted: list[Any]) -> Any:
+def _with_unit(value: Any, wanted: list[Any]) -> Any:
     if type(value) is int and value != 0 and timedelta in wanted and int not in wanted:
-        _doubts.raise_("number_as_duration", "a class reads a number as seconds, but sinks write microseconds")
+        raise _parse.without_unit("the record")
     return value
 
 
 # By an annotation and the type of a value.
 _CONVERSIONS: dict[Any, dict[type, Parse]] = {
     str: {Decimal: str, UUID: str, datetime: datetime.isoformat, date: date.isoformat, time: time.isoformat, bytes: bytes.decode},
-    float: {Decimal: _loss.as_float, int: _loss.as_float},
+    float: {Decimal: float},
     int: {Decimal: lambda number: int(number) if number == int(number) else number},
 }
 
@@ -58,11 +51,7 @@ def _chosen(plain: Any, meant: Any, annotations: list[Any], parses: bool) -> Any
     if type(plain) is type(meant) is list:
         return list(map(part, range(len(plain))))
     if type(meant) is timedelta:
-        if timedelta not in wanted or type(plain) in wanted:
-            return plain
-        if type(plain) is dict and plain.get("nanos", 0) % 1000:
-            _times.doubt()
-        return meant
+        return plain if timedelta not in wanted or type(plain) in wanted else meant
     return meant if parses and wanted and not any(one in (type(plain), Any, object) for one in wanted) else plain
 
 
@@ -79,11 +68,11 @@ def _takes_any_name(option: Any, value: dict[str, Any]) -> bool:
 
 
 class Values(_parse.Parser):
-    def __init__(self, annotation: Any) -> None:
+    def __init__(self, annotation: Any, flags: Flags = NEW) -> None:
         self.needs_names = False
         self._current = threading.local()
         self._members: dict[Any, Parse] = {}
-        super().__init__(annotation)
+        super().__init__(annotation, flags=flags)
         plain = _types.without_none(annotation) if typing.get_origin(annotation) in _types.UNIONS else [annotation]
         self.format = "text" if list(plain) == [str] else "bytes" if list(plain) == [bytes] else "json"
 
@@ -103,9 +92,11 @@ class Values(_parse.Parser):
         name, classes = self._current.names.get(id(value)), [one for one in options if _types.is_record(one)]
         if found := [one for one in classes if one.__name__ == name]:
             return found[-1:]
-        if name is None or len(classes) < 2 or _millpond.rules_of_batch() < _releases.THIRD:
+        if name is None or len(classes) < 2:
             return options
         if not (others := [one for one in options if _takes_any_name(one, value)]):
+            if self._flags.is_replay():
+                return options
             raise TypeError(
                 f"the record is a {name}, and no class of {' | '.join(one.__name__ for one in classes)} has this name"
             )
@@ -124,7 +115,7 @@ class Values(_parse.Parser):
         if not has_hooks and not isinstance(result := _parse.attempt(self.parse, value), Exception):
             fields = {column: name for name, column in _rows.columns_of(cls).items()} if _types.is_record(cls) else {}
             if all(getattr(result[0], fields[column]) == plain[column] for column in omitted if column in fields):
-                return _parse.kept(*result)
+                return result[0]
         if not (_types.is_record(cls) or _types.is_typed_dict(cls)):
             return self.parse(value)
         row = _chosen(*value, [self._annotation], True) if type(value) is _Twofold else value
@@ -137,14 +128,6 @@ class Values(_parse.Parser):
     def takes(self, column: str) -> bool:
         cls = typing.get_origin(self._annotation) or self._annotation
         return not _types.is_record(cls) or bool(_libraries._parts(self._annotation, column))
-
-    def fields(self) -> list[str] | None:
-        """Returns the fields of a record that its classes have, or None if it is read whole."""
-        classes = [typing.get_origin(one) or one for one in _libraries._alternatives([self._annotation]) if one is not type(None)]
-        if not all(map(_types.is_record, classes)):
-            return None
-        paths = [path for cls in classes for path, _ in _libraries._fields(cls)]
-        return [*(str(path[0]) for path in paths), *(name for cls in classes for name in _codec.fields_of(cls) or ())]
 
     def _take_names(self, value: Any) -> None:
         if type(value) is dict:
@@ -166,13 +149,13 @@ class Values(_parse.Parser):
         named = list(_libraries._alternatives(options))
         by_class = {id(one): self._parser(one, where) for one in named} if any(map(_types.is_record, named)) else {}
         self.needs_names |= bool(by_class)
-        self.warnings[known:] = [one.replace(" is read as ", WITHOUT_NAME) for one in dict.fromkeys(self.warnings[known:])]
+        self.warnings[known:] = [one.replace(" is read as ", _WITHOUT_NAME) for one in dict.fromkeys(self.warnings[known:])]
 
-        unclear = [one for one in self.warnings[known:] if WITHOUT_NAME in one and one.startswith(where)]
+        unclear = [one for one in self.warnings[known:] if _WITHOUT_NAME in one and one.startswith(where)]
 
         def choose(value: Any) -> Any:
-            if unclear and type(value) is dict and self._current.names.get(id(value)) is None:
-                _doubts.raise_("unchecked_annotation", unclear[0])
+            if unclear and type(value) is dict and self._current.names.get(id(value)) is None and not self._flags.is_replay():
+                raise ConfigurationError(unclear[0])
             if type(value) is dict and by_class and len(chosen := self._named(value, named)) < len(named):
                 return _parse.either(*(by_class[id(one)] for one in chosen))(value)
             return value if type(value) in options and type(value) in _CONVERSIONS[str] else parse(value)
@@ -197,8 +180,10 @@ class Values(_parse.Parser):
         parts = (part for one in classes for part in _libraries._parts(one, None))
         has_unions = any(sum(map(_types.is_record, _libraries._alternatives([part]))) > 1 for part in (annotation, *parts))
         self.needs_names |= has_unions
-        has_durations = timedelta in classes
-        has_members, has_aliases = (any(map(test, classes)) for test in (_libraries.hides_numbers, _libraries.aliases_of))
+        needs_units, has_aliases = (
+            timedelta in classes and not self._flags.reads_microseconds,
+            any(map(_libraries.aliases_of, classes)),
+        )
 
         def by_name(value: Any, wanted: list[Any]) -> Any:
             """The library would choose by the fields, but it keeps an object of a class."""
@@ -209,21 +194,16 @@ class Values(_parse.Parser):
             return self._members[chosen[0]](value)
 
         def parse(value: Any) -> Any:
-            if has_unions and _millpond.rules_of_batch() >= _releases.THIRD:
+            if has_unions:
                 value = _libraries.with_changes(value, [annotation], by_name)
-            if has_aliases and _millpond.rules_of_batch() >= _releases.THIRD:
+            if has_aliases:
                 value = _libraries.with_changes(value, [annotation], _libraries.with_aliases)
-            if has_durations:
-                _libraries.with_changes(value, [annotation], _without_unit)
-            try:
-                is_long = _LONG.search(_libraries.dumps(value))
-            except TypeError:
-                _libraries.with_changes(value, [annotation], _unrounded)
-                made = convert(_libraries.with_changes(value, [annotation], _libraries._enum_value))
-                if has_members or _times.FINER.search(repr(value)):
-                    _libraries.check(value, annotation)
-                return made
-            return of_json(_libraries.with_changes(value, [annotation], _unrounded) if is_long else value)
+            if needs_units:
+                _libraries.with_changes(value, [annotation], _with_unit)
+            if not isinstance(_parse.attempt(_libraries.dumps, value), TypeError):
+                return of_json(value)
+            with _libraries.hiding_input(annotation):
+                return convert(_libraries.with_changes(value, [annotation], _libraries._enum_value))
 
         return parse
 
@@ -238,12 +218,14 @@ def _advised(parser: Values, value: Any, advice: str) -> Any:
 class Parser:
     """The function that makes the records of such a source."""
 
-    def __init__(self, source: dict[str, Any], annotation: Any) -> None:
-        self.route: _omitted.Route | None = None
-        self._values = Values(annotation)
-        self._keys = Values(source["key_type"]) if "key_type" in source else None
+    def __init__(self, source: dict[str, Any], annotation: Any, flags: Flags = NEW, route: _omitted.Route | None = None) -> None:
+        self._route, self._is_replay = route, flags.is_replay
+        self._values = Values(annotation, flags)
+        self._keys = Values(source["key_type"], flags) if "key_type" in source else None
         both = [one for one in (self._values, self._keys) if one is not None]
         self.warnings = [warning for one in both for warning in one.warnings]
+        if source.get("registry"):
+            self.warnings = [warning for warning in self.warnings if _WITHOUT_NAME not in warning]
         for one in both:
             one.needs_names = any(other.needs_names for other in both)
 
@@ -253,7 +235,6 @@ class Parser:
             "has_named_key": keys is not None and _types.is_record(keys._annotation),
             "key_format": keys and keys.format,
             "value_format": values.format,
-            "value_fields": values.fields(),
             "with_names": values.needs_names,
         }
 
@@ -264,12 +245,14 @@ class Parser:
             return self._values.parse(record) if record is not None else _advised(self._values, None, _FOR_TOMBSTONES)
         key, value, *details = record
         key = None if key is None else _advised(self._keys, key, _FOR_KEYS)
-        omitted = list(filter(self._values.takes, details.pop())) if self.route and details else []
-        if omitted and self.route and self.route.is_direct:
+        omitted = list(filter(self._values.takes, details.pop())) if self._route and details else []
+        if omitted and self._route and self._route.is_direct:
             value = self._values.partial(value, omitted)
         elif value is not None:
-            for column in omitted:
-                _doubts.raise_("omitted_value", f"column `{column}` has Debezium's placeholder")
-                typing.cast(_omitted.Route, self.route).has_leaked = True
+            if omitted and not self._is_replay():
+                raise ConfigurationError(
+                    f"column `{omitted[0]}` has Debezium's placeholder for a large value that an update has left out. "
+                    "Read the topic with table() and use its updates(), or leave the column out of the class"
+                )
             value = self._values.parse(value)
         return KafkaInput(key, value, *details) if details else (tuple(key) if type(key) is list else key, value)

@@ -48,10 +48,11 @@ def epoch_ms(moment: datetime | int) -> int:
     """Returns milliseconds since 1970."""
     if isinstance(moment, datetime):
         if moment.tzinfo is None:
-            raise ValueError(f"{moment} has no time zone, so it would be another time on another machine")
+            raise ValueError("a datetime has no time zone, so it would be another time on another machine")
         moment = (moment - datetime.fromisoformat("1970-01-01T00:00+00:00")) // timedelta(milliseconds=1)
     if not isinstance(moment, int) or not 0 <= moment < 2**63:
-        raise ValueError(f"a time must be a datetime, or an int of milliseconds since 1970, but it is {moment!r}")
+        found = "out of that range" if isinstance(moment, int) else f"of the type {type(moment).__name__}"
+        raise ValueError(f"a time must be a datetime, or an int of milliseconds since 1970, but it is {found}")
     return int(moment)
 
 

@@ -13,7 +13,7 @@ from enum import Enum
 from typing import Any, TypeVar, cast, overload
 from uuid import UUID
 
-from millpond import _doubts, _millpond
+from millpond import _millpond
 from millpond._order import check_order, has_class, ordered
 from millpond._types import epoch_ms
 
@@ -81,11 +81,11 @@ class Collection:
             self._store()
             self._watched = {at: known for at, known in self._watched.items() if _is_in_use(known)}
             self._limit = 2 * len(self._watched) + _WATCHED
-        self._watched[place] = value, _doubts.trial_bytes(value)
+        self._watched[place] = value, _millpond.encode(value)
 
     def _store(self) -> None:
         for place, (value, stored) in self._watched.items():
-            if (now := _doubts.trial_bytes(value)) != stored:
+            if (now := _millpond.encode(value)) != stored:
                 self._ask("replace", place, None, value)
                 self._watched[place] = value, now
 

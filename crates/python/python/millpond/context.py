@@ -1,13 +1,11 @@
 """`StreamingContext`: the settings and the pipeline of an application."""
 
 import asyncio
-import functools
 import math
 import os
 import signal
 import sys
 import threading
-import warnings
 from collections.abc import Callable, Sequence
 from concurrent.futures import Future
 from queue import SimpleQueue
@@ -15,14 +13,13 @@ from typing import Any, Literal, TypeVar, get_args, overload
 
 from millpond import (
     _codec,
-    _doubts,
     _excluded,
     _millpond,
     _objects,
     _omitted,
+    _opening,
     _parse,
     _process,
-    _releases,
     _rows,
     _table_keys,
     _typed,
@@ -36,6 +33,7 @@ from millpond.connectors import Path, Settings, Source, as_list, as_texts
 from millpond.errors import ConfigurationError, DeadLetter
 from millpond.inputs import Channel, Queue, Requests
 from millpond.kafka import Cluster, CoPartitioned, KafkaRecord, KafkaSource, Keyed
+from millpond.legacy.releases import Flags
 from millpond.needs import Need, Needs
 from millpond.own_sources import OwnSource
 from millpond.postgres import Change, PostgresSource
@@ -124,6 +122,7 @@ class StreamingContext:
             checkpoint_interval = math.ceil(1000 / interval_ms) * interval_ms / 1000
         self._plan = Plan(is_shared=cluster is not None)
         self._plan.checks_keys = cluster is None or edition != 1
+        self._parsers: list[_opening.SourceParser] = []
         self._settings: dict[str, Any] = {
             "application": application,
             "directory": os.fspath(directory),
@@ -177,7 +176,7 @@ class StreamingContext:
 
         `record_type` says what each line or Kafka value becomes: `str`, `bytes`, or a whole `KafkaRecord`. Any other type is read from
         JSON: `dict`, `object` for any value, a class with annotations, or a type of `typing`. Annotations are checked, and one that
-        cannot be causes a warning. A `Channel` and a `Queue` return what was pushed. A row of CSV becomes a class with
+        cannot be is a `TypeError`. A `Channel` and a `Queue` return what was pushed. A row of CSV becomes a class with
         annotations, a tuple, or a `dict` of texts.
         """
         if not isinstance(source, Source):
@@ -195,30 +194,32 @@ class StreamingContext:
         node = self._plan.add(Node("source", {"name": name, "source": source._arguments, "format": format}))
         node.key_type = "str" if isinstance(source, CoPartitioned) else None
         stream: DStream[Any] = DStream(self._plan, node)
-        parser: _typed.Parser | postgres.Parser | _parse.Parser | _releases.Parser
-        make: Callable[[Any], Any]
-        if format in ("typed", "changes"):
-            make = functools.partial(_typed.Parser if format == "typed" else postgres.Parser, source._arguments)
-        elif format in ("json", "csv"):
-            make = _rows.Parser if format == "csv" else _releases.Parser
-        elif has_objects:
-            make, stream = _objects.Parser, stream.map(lambda value: (value, f"source {name}"))
-        else:
+        if format not in ("typed", "changes", "json", "csv") and not has_objects:
             node.row_type = _row_type(source, record_type)
             return stream
-        parser, node.arguments["doubts"] = _doubts.deferred(make, record_type)
-        for warning in parser.warnings:
-            warnings.warn(f"source {name!r}: {warning}", stacklevel=2)
-            if _typed.WITHOUT_NAME not in warning or not source._arguments.get("registry"):
-                node.arguments["doubts"].append(("unchecked_annotation", warning, None, 1))
-        node.arguments |= parser.arguments()
+        if has_objects:
+            stream = stream.map(lambda value: (value, f"source {name}"))
+        route = _omitted.Route() if "debezium" in source._arguments else None
+
+        def make(flags: Flags) -> Any:
+            if format == "typed":
+                return _typed.Parser(source._arguments, record_type, flags, route)
+            if format == "changes":
+                return postgres.Parser(source._arguments, record_type, flags)
+            if format == "json":
+                return _parse.Parser(record_type, flags=flags)
+            return (_rows.Parser if format == "csv" else _objects.Parser)(record_type, flags)
+
+        parser = _opening.SourceParser(make, is_json=format == "json")
+        if parser.current.warnings:
+            raise TypeError(f"source {name!r}: {parser.current.warnings[0]}")
+        self._parsers.append(parser)
+        node.arguments |= parser.current.arguments()
         skips = format != "json" and source._arguments["skip_malformed"] and not node.key_type
         kind = "parse_or_skip" if skips else "parse_values" if node.key_type else "parse"
         parsed = stream._step(kind, parser.parse)
         parsed.row_type = _row_type(source, record_type)
-        if isinstance(parser, _typed.Parser) and "debezium" in source._arguments:
-            parser.route = _omitted.Route(name, self._settings["allowed"])
-            parsed.routes = (parser.route,)
+        parsed.routes = (route,) if route else ()
         return DStream(self._plan, parsed)
 
     def table(
@@ -269,7 +270,7 @@ class StreamingContext:
 
         It covers all functions, also those with state, except for a `RetryError`. Each record comes exactly once, and changes no state.
         To find it, the engine computes its batch about twenty more times, so use `split_errors` for frequent failures. The application
-        still stops if more than `at_most` records of a batch fail; in edition 2, for each interval in which they have arrived.
+        still stops if more than `at_most` records of a batch fail, for each interval in which they have arrived.
         """
         records: DStream[Any] = DStream(self._plan, self._plan.add(Node("dead_letters", {"at_most": at_most})))
         nodes = self._plan.nodes
@@ -288,15 +289,6 @@ class StreamingContext:
         if doubt not in (names := dict(_millpond.doubt_remedies())):
             raise ValueError(f"no doubt is named {doubt!r}. The names are {', '.join(names)}")
         self._settings["allowed"].append((doubt, place))
-
-    def parse_like(self, release: Literal["fdf0251", "72b0c910", "0.1.1"]) -> None:
-        """Reads JSON as in a directory of this release. By default, a directory keeps the parser that has made its keys.
-
-        Another parser can make other keys of the same input. Stop gracefully before you add, change or remove this call.
-        """
-        if release not in _releases.RULES:
-            raise ValueError(f"parse_like needs one of {', '.join(map(repr, _releases.RULES))}, but it got {release!r}")
-        self._settings["input_rules"] = _releases.RULES[release]
 
     def removed(self, name: str) -> None:
         """Confirms that a source, a sink or an operator is gone, and lets its position or state go."""
@@ -386,11 +378,13 @@ class StreamingContext:
             deploy._rig = rig
         self._plan.loop = loop
         _codec.forget_replaced_classes()
-        parsers = _releases.for_start(self._plan.nodes, self._settings.get("input_rules"))
-        settings, cluster = self._settings | {"parsers": parsers}, self._settings["cluster"]
+        opening = _opening.Opening(self._parsers)
+        self._plan.is_replay, self._plan.is_inherited = opening.is_replay, opening.is_inherited
+        settings, cluster = self._settings | {"opening": opening}, self._settings["cluster"]
         settings["removed"] = settings["removed"] + self._plan.left_out
         if cluster and cluster["program_version"] is None:
             settings = settings | {"cluster": cluster | {"program_version": _version.of(self._plan.callers, nodes)}}
+        nodes = [node | {"opening": opening} if node["operator"] == "sink" else node for node in nodes]
         starting = _process.in_background(lambda: Running(_millpond.start(settings, nodes, rig), self._plan, place))
         try:
             return _process.result_of(starting)

@@ -4,7 +4,6 @@ import contextlib
 import json
 import os
 import re
-import reprlib
 import sysconfig
 import traceback
 from collections import deque
@@ -12,7 +11,8 @@ from collections.abc import Sequence
 from types import TracebackType
 from typing import Any, NamedTuple
 
-from millpond._excluded import public_json, redacted
+from millpond._excluded import redacted
+from millpond._libraries import without_input
 
 
 class Error(Exception):
@@ -23,7 +23,10 @@ class Error(Exception):
 
 
 class ConfigurationError(Error):
-    """The program or its settings are wrong. Change them."""
+    """The program or its settings are wrong. Change them.
+
+    If a function of the pipeline raises it, the application stops. Neither `split_errors` nor dead letters take the record.
+    """
 
     exit_code = 78
 
@@ -151,9 +154,6 @@ _KINDS: dict[str, type[Error]] = {
 }
 # The newest exceptions of functions, each with the text that the engine knows it by.
 _explained: deque[tuple[str, BaseException]] = deque(maxlen=32)
-_short = reprlib.Repr()
-_short.maxstring = _short.maxother = 200
-_short.maxlist = _short.maxtuple = _short.maxdict = 10
 
 
 def _users_frames(error: BaseException) -> TracebackType | None:
@@ -165,24 +165,27 @@ def _users_frames(error: BaseException) -> TracebackType | None:
 
 
 def _headline(error: BaseException, *arguments: object) -> str:
-    return f"{type(error).__name__}: {redacted(str(error), arguments)}".removesuffix(": ")
+    message = str(without_input(error) if isinstance(error, Exception) else error)
+    return f"{type(error).__name__}: {redacted(message, arguments)}".removesuffix(": ")
 
 
 def _says_later(error: BaseException) -> bool:
     return isinstance(error.__cause__ if isinstance(error, _RecordFailed) else error, RetryError)
 
 
+def _reason_to_stop(error: BaseException) -> str | None:
+    cause = error.__cause__ if isinstance(error, _RecordFailed) else error
+    return str(cause) if isinstance(cause, ConfigurationError) else None
+
+
 def _explain(error: BaseException, arguments: Sequence[tuple[str, object]]) -> str:
-    """Returns the text of the engine's error for an exception. Arguments without a name are not the user's."""
+    """Returns the text of the engine's error for an exception. It shows none of the call's arguments, because it goes to logs."""
     way_out, origin = "Correct the program, then start it again", None
     if isinstance(error, _RecordFailed) and error.__cause__ is not None:
         if error.can_be_split:
             way_out = "To get such records as a second stream and go on, call .split_errors() after this function"
         arguments, origin, error = [("record", error.record)], error.origin, error.__cause__
-    lines = [
-        _headline(error, *(value for _, value in arguments)),
-        *(f"  {name}: {(public_json(value) or _short.repr(value))[:400]}" for name, value in arguments if name),
-    ]
+    lines = [_headline(error, *(value for _, value in arguments))]
     lines += [f"  origin: {origin}"] if origin else []
     frames = traceback.extract_tb(_users_frames(error))
     # The first frame is the function that the pipeline was given. Later ones may be in libraries.

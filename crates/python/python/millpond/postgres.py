@@ -10,6 +10,7 @@ from typing import TYPE_CHECKING, Any, Generic, Literal, TypeVar
 from millpond._postgres import Rows
 from millpond._types import Duration, describe, milliseconds
 from millpond.connectors import Intake, Path, Source, as_list, of_intake, one_of, positive
+from millpond.legacy.releases import Flags
 
 if TYPE_CHECKING:
     from typing_extensions import Unpack
@@ -94,7 +95,7 @@ class PostgresSource(Source):
 class Parser:
     """The function that makes the changes of a source."""
 
-    def __init__(self, source: dict[str, Any], annotation: Any) -> None:
+    def __init__(self, source: dict[str, Any], annotation: Any, flags: Flags) -> None:
         tables = source["tables"]
         types = (
             annotation if isinstance(annotation, Mapping) else dict.fromkeys(tables, dict if annotation is str else annotation)
@@ -103,7 +104,7 @@ class Parser:
             raise ValueError(f"the source reads the tables {tables}, but it has types for {list(types)}")
         self._described = ", ".join(describe(types[table]) for table in sorted(types))
         self._types = types
-        self._rows = {table: Rows(one) for table, one in types.items()}
+        self._rows = {table: Rows(one, flags) for table, one in types.items()}
         self.warnings = [warning for rows in self._rows.values() for warning in rows.warnings]
 
     def arguments(self) -> dict[str, Any]:

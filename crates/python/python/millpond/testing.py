@@ -6,7 +6,7 @@ import tempfile
 from collections.abc import Callable, Iterable
 from typing import Any
 
-from millpond import _doubts, _millpond, _mirror, _schedules
+from millpond import _millpond, _mirror, _schedules
 from millpond._types import Duration, milliseconds
 from millpond.connectors import FileSink
 from millpond.context import StreamingContext
@@ -26,13 +26,12 @@ class Pond:
 
     Its sources get what the test feeds, and its sinks collect their output. Log, state and recovery are the real ones. The clock
     starts at `start_ms`: by default at 0, and with event time in the year 2100, so that no record is from the future.
-    Pass the `edition` of your program.
 
     >>> import millpond as mp
     >>> def build(app):
     ...     lines = app.source("lines", mp.KafkaSource("localhost:9092", "lines"))
     ...     lines.flat_map(str.split).running_count("counts").sink("out", mp.KafkaSink("localhost:9092", "counts"))
-    >>> with Pond(build, edition=2) as pond:
+    >>> with Pond(build) as pond:
     ...     pond.feed("lines", ["to be"]).tick().crash().feed("lines", ["be"]).tick().new_output("out")[-1]
     ('be', 2)
     """
@@ -49,7 +48,6 @@ class Pond:
         """Called at each start. Replace it after a `crash` or `stop_gracefully` to test a changed program."""
         self._interval, self._directory = batch_interval, tempfile.TemporaryDirectory(prefix="millpond-")
         self._start_ms, self._edition, self._running = start_ms, edition, None
-        self._fed_doubts: list[tuple[str, list[_doubts.Deferred]]] = []
         self._nodes: dict[tuple[str, str], dict[str, Any]] = {}
         self._past_doubts: list[RaisedDoubt] = []
         self._shown: dict[str, int] = {}
@@ -118,9 +116,7 @@ class Pond:
         if queue := arguments["source"].get("queue"):
             queue.push(list(records))
         else:
-            fed, doubts = _doubts.deferred(lambda: [_fed(record, arguments["format"]) for record in records])
-            self._rig.feed(source, fed)
-            self._fed_doubts.append((source, doubts))
+            self._rig.feed(source, [_fed(record, arguments["format"]) for record in records])
         return self
 
     def set_reachable(self, source: str, is_reachable: bool) -> "Pond":
@@ -136,9 +132,6 @@ class Pond:
             running = self.running()
             due_ms = running.progress().planned_ms + interval_ms
             try:
-                for source, doubts in self._fed_doubts:
-                    self._rig.raise_doubts(source, doubts)
-                self._fed_doubts.clear()
                 self._rig.advance(interval_ms)
                 running.await_committed(due_ms)
             except Error:

@@ -18,6 +18,7 @@ import sys
 import typing
 import uuid
 import warnings
+from unittest import mock
 
 import millpond as mp
 import msgspec
@@ -145,13 +146,19 @@ def generated(chance, count, leaves=LEAVES, wrappers=WRAPPERS):
     return cases
 
 
-def parsed(cases, release=None, show=repr):
+def as_directory(number):
+    """Gives the parsers of new directories the flags of another number."""
+    from millpond import _opening
+
+    settle = _opening.Opening.settle
+    return mock.patch.object(_opening.Opening, "settle", lambda self, task, _, facts: settle(self, task, number, facts))
+
+
+def parsed(cases, show=repr):
     """Returns what a source makes of each document of each annotation, or None if it refuses the document."""
 
     def build(app):
         app._settings |= {"state_backend": "memory", "partitions": 1, "log_segment_bytes": 1 << 20}
-        if release:
-            app.parse_like(release)
         for number, text in enumerate(cases):
             good, _ = app.source(f"in{number}", mp.FileSource("in"), annotation_of(text)).map(show).split_errors()
             good.sink(f"out{number}", mp.FileSink(f"out{number}"))
@@ -166,6 +173,15 @@ def parsed(cases, release=None, show=repr):
             for number, text, document in fed:
                 results[text][document] = next(iter(pond.new_output(f"out{number}")), None)
     return results
+
+
+def is_obeyed(text):
+    """A source refuses an annotation that it cannot check."""
+    try:
+        mp.StreamingContext("app", directory="unused").source("in", mp.FileSource("in"), annotation_of(text))
+    except TypeError:
+        return False
+    return True
 
 
 def recorded(release):

@@ -13,7 +13,7 @@ from datetime import date, timedelta
 from decimal import Decimal
 from ipaddress import IPv4Address
 from pathlib import Path
-from typing import NewType, TypedDict
+from typing import Any, NewType, TypedDict
 from uuid import UUID
 
 import millpond as mp
@@ -23,6 +23,7 @@ DOCUMENT = (
     '{"price":10.50,"user":"0000000A-0000-4000-8000-000000000001","host":"192.0.2.1",'
     '"size":{"meters":5},"days":{"2026-03-04":1},"wait":90}\n'
 )
+Wait = Any if "converts" in sys.argv else timedelta
 
 
 class Size(TypedDict):
@@ -36,7 +37,7 @@ class Event:
     host: IPv4Address
     size: Size
     days: dict[date, int]
-    wait: timedelta
+    wait: Wait
 
     def __post_init__(self):
         if not isinstance(self.wait, timedelta):
@@ -49,7 +50,6 @@ class Event:
 def start_after(batch, options):
     ctypes.c_int64.in_dll(ctypes.CDLL(None), "shift_ns").value += (ZERO + batch * INTERVAL + 1) * 10**9 - time.time_ns()
     settings = {"partitions": 1, "log_segment_bytes": 1 << 16, "checkpoint_interval": 100 * INTERVAL, "state_backend": "memory"}
-    settings |= {"edition": 2} if "edition" in options else {}
     app = mp.StreamingContext("keys", directory="pond", batch_interval=INTERVAL, **settings)
     for method, *arguments in (option.split("=") for option in options if "=" in option):
         getattr(app, method)(*arguments)

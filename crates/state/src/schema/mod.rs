@@ -2,7 +2,6 @@
 //! traced through serde, written as text into the manifest, and compared at the next start.
 
 mod declared;
-mod version_1;
 
 use millpond_connector::codec::{Conversion, Shape, Structure};
 use serde::de::DeserializeOwned;
@@ -12,6 +11,8 @@ pub(crate) const TRACER: u32 = Shape::TRACER;
 
 /// What is declared about keys whose decimals keep their trailing zeros.
 pub(crate) const EXACT_DECIMALS: &str = "exact";
+/// What is declared about keys that are datums, if 19 and 19.0 are one key.
+pub(crate) const EQUAL_VALUES: &str = "equal values";
 
 /// The schema of a type: a version set by the user, and the traced structure.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -95,7 +96,7 @@ pub(crate) type Describe = fn(u32) -> String;
 /// The [`Describe`] function of `T`.
 pub(crate) fn describe<T: DeserializeOwned>(tracer: u32) -> String {
     match tracer {
-        1 => version_1::describe::<T>(),
+        1 => crate::legacy::tracer_1::describe::<T>(),
         2 => Shape::of::<T>().text_of_tracer_2(),
         _ => Shape::of::<T>().text().to_owned(),
     }

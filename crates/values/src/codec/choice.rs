@@ -11,7 +11,6 @@ use super::trace::Shape;
 use super::write::{Done, Found, Mode, Purpose, Writer};
 use super::{VALUE_LIMIT_BYTES, not_encoded};
 use crate::error::{Error, ErrorKind, Result};
-use crate::rules::Rules;
 
 /// A longer value is tried whole, because its names may bring it over the limit for a value.
 const BRIEF_LIMIT_BYTES: usize = 256 << 10;
@@ -136,7 +135,7 @@ impl AnyType {
             return Ok(());
         }
         with_buffer(|buffer| {
-            let outline = self.unless_doubtful(value, Mode::Outline, buffer);
+            let outline = self.if_decided(value, Mode::Outline, buffer);
             if outline.is_some() && buffer.is_empty() {
                 MISSES.set(0);
                 return Ok(());
@@ -157,7 +156,7 @@ impl AnyType {
 
     /// Appends a value if its structure says how the known parts are read. Returns its [kinds](Found::kinds).
     #[inline]
-    fn unless_doubtful(&self, value: &dyn AnyValue, mode: Mode, buffer: &mut Vec<u8>) -> Option<u64> {
+    fn if_decided(&self, value: &dyn AnyValue, mode: Mode, buffer: &mut Vec<u8>) -> Option<u64> {
         let mut writer = Writer::new(self.shape, Purpose::Value, mode, std::mem::take(buffer));
         let decides = !self.shape.has_own_code && value.walk(&mut writer).is_ok() && !writer.found.is_doubtful;
         *buffer = writer.out;
@@ -169,7 +168,7 @@ impl AnyType {
     fn comes_back_briefly(&self, value: &dyn AnyValue) -> bool {
         let write = |value: &dyn AnyValue, buffer: &mut Vec<u8>| {
             buffer.extend_from_slice(MARK);
-            self.unless_doubtful(value, Mode::Brief, buffer).filter(|_| buffer.len() <= BRIEF_LIMIT_BYTES)
+            self.if_decided(value, Mode::Brief, buffer).filter(|_| buffer.len() <= BRIEF_LIMIT_BYTES)
         };
         with_buffer(|bytes| {
             let kinds = write(value, bytes);
@@ -202,7 +201,6 @@ impl AnyType {
             self.write(value, purpose, Mode::Guided, out)?;
         }
         if found.has_needless_zeros {
-            Rules::First.cannot_keep("decimals that differ in trailing zeros are now one key");
             let (shortest, exact) = (out.split_off(start), Purpose::Key { merges_decimals: false });
             return (self.decode)(&shortest, &mut |key| {
                 self.compare(key, &shortest, found, purpose)?;

@@ -201,6 +201,7 @@ pub struct KeyCodec {
     is_exact: bool,
     /// The keys are datums, whose decimals serde does not see.
     merges_in_datum: bool,
+    merges_equal_values: bool,
     is_bincode: bool,
 }
 
@@ -215,13 +216,32 @@ impl KeyCodec {
         let is_datum = structure.special(structure.root()) == Some(Special::Datum);
         let is_exact = is_exact && (is_datum || structure.has(Special::Decimal) || of.shape.is_open());
         let merges_in_datum = is_datum && !is_exact;
-        KeyCodec { of, is_exact, merges_in_datum, is_bincode: of.shape.is_simple && !merges_in_datum }
+        KeyCodec {
+            of,
+            is_exact,
+            merges_in_datum,
+            merges_equal_values: false,
+            is_bincode: of.shape.is_simple && !merges_in_datum,
+        }
     }
 
     /// Keeps the trailing zeros of decimals, for state in which 10 and 10.0 are two keys already.
     #[must_use]
     pub fn with_exact_decimals(self) -> Self {
         KeyCodec::new(self.of, true)
+    }
+
+    /// For keys that are datums, also makes 19 and 19.0 one key, and so one instant in two offsets.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn with_equal_values(self) -> Self {
+        KeyCodec { merges_equal_values: self.merges_in_datum, ..self }
+    }
+
+    /// Returns whether [`with_equal_values`](Self::with_equal_values) has had an effect.
+    #[doc(hidden)]
+    pub fn merges_equal_values(&self) -> bool {
+        self.merges_equal_values
     }
 
     /// Returns whether the keys can have decimals, and keep their trailing zeros.
@@ -284,6 +304,12 @@ impl KeyCodec {
             let shortest = decimals::shortest_in(&super::decode(&out[start..])?);
             out.truncate(start);
             super::encode(&shortest, out)?;
+        }
+        if self.merges_equal_values
+            && let Some(canonical) = crate::datum::equal::canonical(&super::decode(&out[start..])?)?
+        {
+            out.truncate(start);
+            super::encode(&canonical, out)?;
         }
         Ok(())
     }

@@ -2,6 +2,7 @@
 //!
 //! A datum is its canonical bytes. `tokens` writes and reads them, and `forms` connects them to serde. docs/formats.md has the layout.
 
+pub(crate) mod equal;
 mod forms;
 #[cfg(test)]
 mod tests;

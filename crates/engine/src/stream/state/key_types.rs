@@ -1,4 +1,4 @@
-//! Which codec the keys of an operator have. It depends on the release that created the operator's state.
+//! Which codec the keys of an operator have. It depends on what its stored state has counted as one key.
 
 use std::any::TypeId;
 use std::collections::BTreeSet;
@@ -21,32 +21,45 @@ pub(crate) struct KeyType {
     merging: KeyCodec,
     exact: KeyCodec,
     is_exact: AtomicBool,
+    /// Stored keys have 19 and 19.0 apart.
+    splits_equal_values: AtomicBool,
     operators: Mutex<Vec<String>>,
-    check_classes: OnceLock<CheckClasses>,
+    /// With whether this start accepts a change.
+    check_classes: OnceLock<(CheckClasses, bool)>,
 }
 
 impl KeyType {
     #[inline]
     pub(crate) fn codec(&self) -> KeyCodec {
-        if self.is_exact.load(Ordering::Relaxed) { self.exact } else { self.merging }
+        if self.is_exact.load(Ordering::Relaxed) {
+            self.exact
+        } else if self.splits_equal_values.load(Ordering::Relaxed) {
+            self.merging
+        } else {
+            self.merging.with_equal_values()
+        }
     }
 
     pub(super) fn is<K: 'static>(&self) -> bool {
         self.of == TypeId::of::<K>()
     }
 
-    /// Keeps the trailing zeros of decimals if stored state has them in its keys.
+    /// Keeps those equal values apart that are two keys in stored state.
     pub(super) fn settle(&self, stored: &[OperatorRecord]) {
         let operators = self.operators.lock().unwrap_or_else(PoisonError::into_inner);
         let is_own =
             |record: &&OperatorRecord| operators.iter().any(|name| record.name.trim_end_matches("/panes") == name);
         let is_exact = stored.iter().filter(is_own).any(|record| record.has_exact_decimals(&self.merging));
         self.is_exact.fetch_or(is_exact, Ordering::Relaxed);
+        let splits = stored.iter().filter(is_own).any(OperatorRecord::splits_equal_values);
+        self.splits_equal_values.fetch_or(splits, Ordering::Relaxed);
     }
 
     /// Adds what is settled to the spec of a table that has these keys.
     pub(super) fn apply(&self, spec: &mut AnySpec) {
-        (spec.key_codec, spec.check_classes) = (Some(self.codec()), self.check_classes.get().copied());
+        let (check, accepts_change) = self.check_classes.get().copied().unzip();
+        (spec.key_codec, spec.check_classes) = (Some(self.codec()), check);
+        spec.accepts_changed_keys = accepts_change.unwrap_or(false);
     }
 }
 
@@ -64,7 +77,7 @@ impl Graph<'_> {
     /// Lets a language binding refuse state whose keys have classes that have changed. Applies to the operators so far whose keys
     /// are [`Datum`]s. Whenever such state is opened, `check` gets the operator's name and the classes in its keys, if there are any.
     /// A class is a [record](Datum::records) with a colon in its name. If it has only a text, such as the member of an enum, a further call has some of
-    /// these texts, each after its class and two zeros.
+    /// these texts, each after its class and two zeros. A start that accepts a changed program notes what `check` refuses, and no later one asks about that.
     ///
     /// ```
     /// # fn f(graph: &millpond::Graph<'_>) {
@@ -75,9 +88,10 @@ impl Graph<'_> {
     /// # }
     /// ```
     pub fn check_key_classes(&self, check: CheckClasses) {
+        let accepts_change = self.accepts_change();
         self.with_parts(|parts| {
             for keys in parts.key_types.iter().filter(|keys| keys.is::<Datum>() || keys.is::<(Datum, Datum)>()) {
-                keys.check_classes.get_or_init(|| check);
+                keys.check_classes.get_or_init(|| (check, accepts_change));
             }
         });
     }
@@ -99,6 +113,7 @@ impl Graph<'_> {
                     merging,
                     exact,
                     is_exact: false.into(),
+                    splits_equal_values: false.into(),
                     operators: Mutex::default(),
                     check_classes: OnceLock::new(),
                 });

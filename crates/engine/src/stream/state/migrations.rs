@@ -219,6 +219,7 @@ impl Types {
             spec.rescue = Some(Box::new(move |key, bytes| Ok(rescue(key, bytes)?.map(Timed::unscheduled).map(row))));
         }
         (spec.version, spec.has_exact_decimals) = (self.version(), self.keys.codec().has_exact_decimals());
+        spec.merges_equal_values = self.keys.codec().merges_equal_values();
         Ok(())
     }
 

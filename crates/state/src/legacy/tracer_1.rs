@@ -16,7 +16,7 @@ const TRACE_LIMIT: usize = 4096;
 type Read = fn(Deserializer<'_, '_>) -> bool;
 
 /// Returns the text of `T`: its name if it cannot be traced.
-pub(super) fn describe<T: DeserializeOwned>() -> String {
+pub(crate) fn describe<T: DeserializeOwned>() -> String {
     describe_any(std::any::type_name::<T>(), |deserializer| T::deserialize(deserializer).is_ok())
 }
 
