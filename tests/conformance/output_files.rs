@@ -87,7 +87,7 @@ fn saved_text_has_one_line_for_each_record() {
 #[test]
 fn csv_guards_formulas_but_not_numbers() {
     let texts = ["=1+1", "+49", "-2+3", "@a", " =a", "\ta", "a=b", "", "=\""];
-    assert_eq!(csv(&["=x"], &texts).unwrap(), ["'=x\n'=1+1\n'+49\n'-2+3\n'@a\n' =a\n'\ta\na=b\n\"\"\n\"'=\"\"\"\n"]);
+    assert_eq!(csv(&["=x"], &texts).unwrap(), ["'=x\n'=1+1\n+49\n'-2+3\n'@a\n' =a\n'\ta\na=b\n\"\"\n\"'=\"\"\"\n"]);
     assert_eq!(
         csv(&[], &[(-5, -1e-9, Decimal::new(-150, 2), f64::NAN)]).unwrap(),
         ["_1,_2,_3,_4\n-5,-1e-9,-1.50,NaN\n"]

@@ -79,7 +79,8 @@ def test_text_is_the_same_however_it_is_saved(read):
     text = "tea\r\ncafé\r"
     marked = text.encode("utf-8-sig")
     files = {name: text.encode(name) for name in ("utf-8-sig", "utf-16", "latin-1")}
-    files |= {"gzip": gzip.compress(marked) + bytes(512), "plain.gz": marked, "zstd": pyarrow.compress(marked, "zstd", asbytes=True)}
+    files |= {"gzip": gzip.compress(marked) + bytes(512), "plain.gz": marked}
+    files |= {"zstd": pyarrow.compress(marked, "zstd", asbytes=True)}
     with pytest.raises(mp.TaskFailed, match=r"latin-1, line 2, byte 5: .*not UTF-8.*set `encoding`") as failure:
         read(files, 12)
     assert "split_malformed" not in str(failure.value)

@@ -10,6 +10,9 @@ use millpond_connector::error::{Error, ErrorKind};
 use millpond_connector::remedy::SKIP_LOST_FILE;
 use millpond_connector::source::{PassedOver, SourceEvents};
 
+use super::looks::Look;
+use super::place::Place;
+
 /// Maximum number of files that the console shows.
 const SHOWN: usize = 20;
 /// Maximum number of warnings for one batch. Incidents are always named.
@@ -60,6 +63,38 @@ impl Report {
             self.warn(path, &format!("is not read: {reason}"));
         }
         self.notes.insert(path.to_owned(), Note { concern, reason, is_current: true });
+    }
+
+    /// Notes what a listing has left out, and why it is empty if the source `knows_none`.
+    pub(super) fn listing(
+        &mut self,
+        Look { listing, home, .. }: &Look,
+        place: &Place,
+        is_first: bool,
+        knows_none: bool,
+    ) {
+        let concern = if listing.files.is_empty() && is_first { Concern::Warning } else { Concern::Hint };
+        for path in &listing.underscored {
+            self.pass_over(path, Concern::Waiting, "its name begins with `_`, which hides it. Rename it");
+        }
+        for (path, reason) in &listing.ignored {
+            let is_hidden = path.iter().any(crate::local_files::is_hidden);
+            self.pass_over(path, if is_hidden { Concern::Hint } else { concern }, reason);
+        }
+        listing.unreadable.iter().for_each(|(path, error)| self.pass_over(path, Concern::Warning, error));
+        match place.local.as_ref().filter(|_| listing.files.is_empty() && listing.unreadable.is_empty()) {
+            Some(files) if home.is_none() => {
+                let reason = format!(
+                    "it does not exist, so the {} has no files. Create it, or correct the pattern",
+                    files.describe()
+                );
+                self.pass_over(&files.base(), Concern::Warning, reason);
+            }
+            Some(files) if knows_none => {
+                self.pass_over(&files.base(), Concern::Hint, format!("the {} has no files", files.describe()));
+            }
+            _ => {}
+        }
     }
 
     /// Reports a decision that is probably what the user wants.

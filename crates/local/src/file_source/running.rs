@@ -314,7 +314,7 @@ impl Running {
 
     fn update(&mut self, look: Look) -> Result<()> {
         let (now_ms, is_first) = (self.clock.now_ms(), self.listed.is_none());
-        self.report_listing(&look);
+        self.report.listing(&look, &self.place, is_first, self.ledger.entries.is_empty());
         self.place.local.iter().for_each(|files| self.arrivals.update(files, &look.listing.directories));
         let head = &mut self.ledger.head;
         let former_home = std::mem::replace(&mut head.home, look.home.unwrap_or_default());
@@ -352,31 +352,6 @@ impl Running {
         }
         self.forgotten.take_from(&mut self.ledger, &self.place, &self.settings, now_ms);
         Ok(())
-    }
-
-    fn report_listing(&mut self, Look { listing, home, .. }: &Look) {
-        let concern = if listing.files.is_empty() && self.listed.is_none() { Concern::Warning } else { Concern::Hint };
-        for path in &listing.underscored {
-            self.report.pass_over(path, Concern::Waiting, "its name begins with `_`, which hides it. Rename it");
-        }
-        for (path, reason) in &listing.ignored {
-            let is_hidden = path.iter().any(crate::local_files::is_hidden);
-            self.report.pass_over(path, if is_hidden { Concern::Hint } else { concern }, reason);
-        }
-        listing.unreadable.iter().for_each(|(path, error)| self.report.pass_over(path, Concern::Warning, error));
-        match self.place.local.as_ref().filter(|_| listing.files.is_empty() && listing.unreadable.is_empty()) {
-            Some(files) if home.is_none() => {
-                let reason = format!(
-                    "it does not exist, so the {} has no files. Create it, or correct the pattern",
-                    files.describe()
-                );
-                self.report.pass_over(&files.base(), Concern::Warning, reason);
-            }
-            Some(files) if self.ledger.entries.is_empty() => {
-                self.report.pass_over(&files.base(), Concern::Hint, format!("the {} has no files", files.describe()));
-            }
-            _ => {}
-        }
     }
 
     /// Skips what the new entries have so far, if the baseline calls them old.
