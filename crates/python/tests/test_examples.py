@@ -103,7 +103,7 @@ def test_the_sensors_example_closes_a_window_sets_broken_lines_aside_and_times_o
     assert test.output("peaks-out") == [(("a", mp.Window(1_798_192_800_000, 1_798_192_860_000)), 3.0)]
     broken, undated = test.output("errors")
     assert (broken.record, broken.error.split(": ")[1]) == ("{oops", "the record is no JSON")
-    assert undated.error == "ValueError: Reading.at must be a datetime, but it is 'today'"
+    assert undated.error == "ValueError: Reading.at must be a datetime, but its str has another form"
     assert test.output("silent") == ["a has been silent since 2026-12-25 10:01:30+00:00"]
 
 

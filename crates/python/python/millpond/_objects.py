@@ -8,13 +8,13 @@ from typing import Any, Literal
 from millpond import _codec, _libraries, _parse, _typed, _types
 from millpond._functions import in_order
 from millpond.errors import _Document
-from millpond.legacy.releases import Flags
+from millpond.legacy.releases import NEW, Flags
 
 
 class Parser(_typed.Values):
     """Leaves an object that has its annotated class as it is."""
 
-    def __init__(self, annotation: Any, flags: Flags) -> None:
+    def __init__(self, annotation: Any, flags: Flags = NEW) -> None:
         super().__init__(annotation, flags)
         self._json = _parse.Parser(annotation, flags=flags)
         self._texts = [cls for cls in (str, bytes) if cls not in _libraries._alternatives([annotation])]

@@ -7,3 +7,6 @@ class Route:
     def __init__(self) -> None:
         self.is_direct = True
         """Whether tables get them before any function or output does."""
+
+    def check_output(self, _: object) -> bool:
+        return True

@@ -480,7 +480,7 @@ def _validated(cls: Any) -> Parse:
 def _has_code(annotation: Any) -> bool:
     """Returns whether making an object runs code of the program. `dataclass` and `NamedTuple` compile their methods from a text."""
     cls = typing.get_origin(annotation) or annotation
-    methods = [getattr(cls, name, None) for name in ("__init__", "__new__", "__setattr__")]
+    methods: list[Any] = [getattr(cls, name, None) for name in ("__init__", "__new__", "__setattr__")]
     for descriptor in (inspect.getattr_static(cls, name, None) for name in _codec.fields_of(cls) or ()):
         methods += [getattr(descriptor, name, None) for name in ("fset", "__set__")]
     files = (one.__code__.co_filename for one in methods if hasattr(one, "__code__"))

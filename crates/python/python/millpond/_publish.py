@@ -61,9 +61,7 @@ def _public_fields(fields: tuple[str, ...], has_dicts: bool, value: Any) -> dict
     return public | {name: one for name, one in extra.items() if name not in fields}
 
 
-@functools.lru_cache(maxsize=1024)
-def _adapter(annotation: Any) -> Any:
-    return sys.modules["pydantic"].TypeAdapter(annotation)
+_adapter: Callable[[Any], Any] = functools.lru_cache(maxsize=1024)(lambda hint: sys.modules["pydantic"].TypeAdapter(hint))
 
 
 def _own_json(value: Any) -> str:
@@ -180,7 +178,7 @@ class _Writers:
     def __init__(self, form: Literal["json", "own", "csv", "postgres", "typed", "fed"]) -> None:
         self._form = form
         self._special = functools.lru_cache(maxsize=1024)(self._find)
-        self._columns = functools.lru_cache(maxsize=1024)(self._find_columns)
+        self._columns: Callable[[Any], Callable[[Any], Any] | None] = functools.lru_cache(maxsize=1024)(self._find_columns)
 
     def __getitem__(self, cls: type) -> _codec.Encoder:
         return self._special(cls) or (*_codec.ENCODERS[cls][:2], None)
