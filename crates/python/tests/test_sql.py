@@ -242,7 +242,7 @@ def test_state_is_queried_exported_and_mounted(tmp_path):
 def test_the_example_has_its_results(pond, tmp_path, monkeypatch):
     example = runpy.run_path(str(PACKAGE / "examples/turnover.py"))
     orders = [example["Order"](shop, Decimal(price)) for shop, price in [("north", "9.50"), ("south", "100"), ("west", "2.50")]]
-    test = pond(example["build"], edition=2).feed("orders", orders).tick()
+    test = pond(example["build"]).feed("orders", orders).tick()
     assert test.state("turnover").get("north") == example["Turnover"]("north", Decimal("9.5"))
     assert example["best_shops"](test._directory.name, Decimal("9.5")) == ["south", "north"]
     monkeypatch.chdir(tmp_path)

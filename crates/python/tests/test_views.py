@@ -19,7 +19,6 @@ from confluent_kafka import Producer
 from conftest import lines_in, put
 from pipelines import collect, source
 from test_changes import psql, server, shop  # noqa: F401
-from test_doubts import counted
 from test_mirrors import context, wait
 from test_sql import EVERYTHING, NOON, Everything, Order, Status
 
@@ -56,7 +55,7 @@ def test_views_of_changing_tables_equal_duckdb_after_each_batch_and_crash(pond):
             collect(app.sql(f"table{at}", query, tuple, orders=orders, shops=shops).table().updates(), f"rows{at}")
         collect(app.sql("weighted", queries[1], tuple, orders=orders, shops=shops).weighted())
 
-    test, draw, duck, weights = pond(build, edition=2), random.Random(1), duckdb.connect(), Counter()
+    test, draw, duck, weights = pond(build), random.Random(1), duckdb.connect(), Counter()
     duck.execute("create table orders (key int, shop text, price decimal(9, 2)); create table shops (key text, value int)")
     for batch in range(12):
         for _ in range(3):
@@ -104,7 +103,7 @@ def test_a_view_feeds_views_tables_and_joins(pond):
         collect(app.sql("least", "select min(total) from large", tuple, large=large).table().updates(), "least-out")
         collect(orders.map(lambda order: (order.shop, order.price)).left_join_table(turnover))
 
-    test = pond(build, edition=2).feed("orders", [Order("a", 2), Order("b", 5), Order("c", 1)]).tick().crash()
+    test = pond(build).feed("orders", [Order("a", 2), Order("b", 5), Order("c", 1)]).tick().crash()
     assert test.feed("orders", [Order("a", 7)]).tick().output("least-out") == [((), (2,)), ((), (5,))]
     assert test.output("out")[-1] == ("a", (7, Turnover("a", 9)))
 
@@ -113,11 +112,10 @@ def test_a_window_closes_after_a_crash(pond):
     def build(app):
         orders = orders_of(app).event_time("time", lambda order: order.sold, out_of_orderness=0)
         query = "select window_start, sum(price) from tumble(orders, sold, interval '1 minute') group by window_start"
-        app.allow("late_records", "minutes")
         collect(app.sql("minutes", query, tuple, orders=orders).stream())
 
     first, second, third = (Order("a", Decimal("0.1"), NOON + timedelta(seconds=seconds)) for seconds in (0, 59, 61))
-    test = pond(build, edition=2).feed("orders", [first]).tick().crash()
+    test = pond(build).feed("orders", [first]).tick().crash()
     assert test.output("out") == []
     assert test.feed("orders", [second, third]).tick(2).output("out") == [(NOON, Decimal("0.2"))]
 
@@ -130,7 +128,7 @@ def test_an_edit_keeps_the_state_or_is_refused(pond):
         test.stop_gracefully().build = build
         return test.feed("orders", [Order("a", 1)]).tick().running().state(name).get("a")["total"]
 
-    test, edited = pond(program(TURNOVER), edition=2), TURNOVER.replace("sum", "max")
+    test, edited = pond(program(TURNOVER)), TURNOVER.replace("sum", "max")
     assert total(test.build) == 1
     for build in program(edited), program(TURNOVER, Turnover), program(TURNOVER, {"shop": str, "total": float}):
         with pytest.raises(mp.Error, match="turnover.*another name"):
@@ -139,7 +137,7 @@ def test_an_edit_keeps_the_state_or_is_refused(pond):
     # The records of the refused starts have waited.
     assert total(program("SELECT sum(o.price) AS total, shop FROM orders o GROUP BY shop -- the same")) == 5
     assert total(program(TURNOVER, name="sales", before=lambda app: app.renamed("turnover", "sales")), "sales") == 6
-    anew = program(edited, name="best", before=lambda app: (app.removed("sales"), app.allow("incomplete_table", "best")))
+    anew = program(edited, name="best", before=lambda app: (app.removed("sales"), app.accept_changed_program()))
     assert total(anew, "best") == 1
 
 
@@ -184,7 +182,7 @@ def test_a_record_that_does_not_fit_becomes_a_dead_letter(pond):
 def test_a_view_of_postgres_is_served_and_mirrored(shop, tmp_path):
     psql(shop, "CREATE TABLE sales (id int PRIMARY KEY, shop text, price numeric, sold timestamptz DEFAULT now())")
     psql(shop, "CREATE TABLE report (shop text PRIMARY KEY, total numeric(9, 2))")
-    app = context(tmp_path, edition=2)
+    app = context(tmp_path)
     turnover = app.sql("turnover", TURNOVER, Turnover, orders=app.table("sales", mp.PostgresSource(shop, "sales"), Order)).table()
     turnover.served().mirror("out", mp.PostgresSink(shop, "report"))
     with app.start() as running:
@@ -258,22 +256,21 @@ def orders(high=2, fee=1, note="", **members):
 
 
 @pytest.mark.parametrize(("change", "what"), [({"high": 3}, "HIGH in `t.level`"), ({"fee": 5}, "default of `t.fee`")])
-def test_changed_reading(pond, change, what):
+def test_a_view_whose_rows_would_be_read_otherwise_is_refused(pond, change, what):
     build, row = orders()
-    shown, stopped = (pond(build, edition=edition).feed("rows", [(1, row)]).tick().stop_gracefully() for edition in (1, 2))
-    changed = shown.build = stopped.build = orders(**change)[0]
-    assert counted(shown.tick()) == [("changed_reading", "sums", 1, False)]
-    with pytest.raises(mp.ConfigurationError, match=f"(?s)changed_reading.*{what}"):
-        stopped.tick()
-    stopped.build = lambda app: (app.allow("changed_reading", "sums"), changed(app))
-    assert counted(stopped.tick()) == [("changed_reading", "sums", 1, True)]
+    test = pond(build).feed("rows", [(1, row)]).tick().stop_gracefully()
+    changed = test.build = orders(**change)[0]
+    with pytest.raises(mp.ConfigurationError, match=what):
+        test.tick()
+    test.build = lambda app: (app.accept_changed_program(), changed(app))
+    assert len(test.tick().output("out")) == 1
 
 
 def test_a_new_member_and_an_unread_default_change_no_view(pond):
     build, row = orders()
-    test = pond(build, edition=2).feed("rows", [(1, row)]).tick().stop_gracefully().feed("rows", [(2, row)]).tick().crash()
+    test = pond(build).feed("rows", [(1, row)]).tick().stop_gracefully().feed("rows", [(2, row)]).tick().crash()
     test.build, _ = orders(note="none", URGENT=9)
-    assert counted(test.feed("rows", [(1, None)]).tick()) == []
+    test.feed("rows", [(1, None)]).tick()
     assert list(rows_of(test.output("out")).values()) == [(2, 1)]
 
 
@@ -283,14 +280,14 @@ def test_an_average_of_decimals_feeds_another_view(pond):
         means = app.sql("means", "select avg(value) from prices", tuple[Decimal | None], prices=prices).table()
         collect(app.sql("highest", "select max(_1) from means", tuple, means=means).table().updates())
 
-    test = pond(build, edition=2).feed("in", [Decimal(1), Decimal(2), Decimal(2)]).tick()
+    test = pond(build).feed("in", [Decimal(1), Decimal(2), Decimal(2)]).tick()
     assert list(rows_of(test.output("out")).values()) == [(Decimal("1." + "6" * 27 + "7"),)]
 
 
 COUNTS = """
 import millpond as mp
 
-app = mp.StreamingContext("counts", directory="pond", edition=2, batch_interval=0.1, checkpoint_interval=0.3, partitions=2)
+app = mp.StreamingContext("counts", directory="pond", batch_interval=0.1, checkpoint_interval=0.3, partitions=2)
 words = app.source("words", mp.FileSource("in"))
 counts = app.sql("counts", "select value, count(*) from words group by value", tuple, words=words).table()
 counts.updates().map(lambda change: change[1]).sink("out", mp.FileSink("out"))
@@ -347,16 +344,16 @@ def test_a_view_keeps_each_table_in_its_role(pond, query, before):
 
         return build
 
-    test = pond(program(*before), edition=2)
+    test = pond(program(*before))
     test.tick().stop_gracefully().build = program("a", "b")
-    with pytest.raises(mp.ConfigurationError, match="replaced_table|unfilled_reader"):
+    with pytest.raises(mp.ConfigurationError, match="accept_changed_program"):
         test.tick()
     test.build = program(*before.replace("a", "c"), names="cb")
-    assert test.tick().doubts() == []
+    assert test.tick().output("out") == []
 
 
-@pytest.mark.parametrize(("view", "sinks", "doubt"), [("v", "ab", "unfilled_reader"), ("w", "a", "replaced_table")])
-def test_the_changes_of_a_view_reach_a_reader_from_their_beginning(pond, view, sinks, doubt):
+@pytest.mark.parametrize(("view", "sinks"), [("v", "ab"), ("w", "a")])
+def test_the_changes_of_a_view_reach_a_reader_from_their_beginning(pond, view, sinks):
     def program(view, sinks):
         def build(app):
             if view != "v":
@@ -367,12 +364,12 @@ def test_the_changes_of_a_view_reach_a_reader_from_their_beginning(pond, view, s
 
         return build
 
-    test = pond(program("v", "a"), edition=2)
+    test = pond(program("v", "a"))
     test.tick().stop_gracefully().build = program(view, sinks)
-    with pytest.raises(mp.ConfigurationError, match=doubt):
+    with pytest.raises(mp.ConfigurationError, match="accept_changed_program"):
         test.tick()
     test.build = program("v", "a")
-    assert test.tick().doubts() == []
+    assert test.tick().output("a") == []
 
 
 @pytest.mark.parametrize("outer", ["price", "sum(price)", "distinct price"])
@@ -387,7 +384,7 @@ def test_a_union_cannot_give_a_branch_the_table_of_its_neighbour(pond, outer):
 
         return build
 
-    test = pond(program("aab"), edition=2)
+    test = pond(program("aab"))
     test.tick().stop_gracefully().build = program("abb")
     with pytest.raises(mp.ConfigurationError, match="replaced_table"):
         test.tick()

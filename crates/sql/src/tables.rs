@@ -1,6 +1,5 @@
 //! [`Tables`]: streams, data sets and files under the names that a query uses.
 
-use std::collections::HashMap;
 use std::fmt;
 use std::path::Path;
 use std::sync::Arc;
@@ -13,16 +12,14 @@ use datafusion::datasource::MemTable;
 use datafusion::prelude::{DataFrame, SessionContext};
 use millpond::source::{Csv, Json};
 use millpond::{BatchTime, DStream, Error, Rdd, Result};
-use millpond_connector::doubt::Doubts;
-use millpond_connector::rules::Rules;
 use millpond_local::file_records::FileRecords;
 use millpond_state::hash;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
-use crate::engine::{self, Dialect, Table, failed, refused, stored};
+use crate::engine::{self, Table, failed, refused, stored};
 use crate::files::{self, Provider};
-use crate::plans::{Catalog, Output, PLACE, Plans};
+use crate::plans::{Catalog, Output, PLACE, Planned, Unparsed};
 use crate::query::label;
 use crate::records::{self, Input};
 
@@ -50,10 +47,8 @@ pub struct Tables<'g> {
     /// Each with its stored columns, and their SQL types.
     streams: Vec<(Table, SchemaRef, Chunks<'g>)>,
     data_sets: Vec<(String, Arc<dyn TableProvider>)>,
-    /// They find the files of a table again, by the rules of the thread.
-    openers: HashMap<String, Box<dyn Fn() -> Result<Provider> + Send>>,
+    unparsed: Vec<Unparsed>,
     memory_limit_bytes: u64,
-    wants_decimals: bool,
 }
 
 impl Default for Tables<'_> {
@@ -61,9 +56,8 @@ impl Default for Tables<'_> {
         Tables {
             streams: Vec::new(),
             data_sets: Vec::new(),
-            openers: HashMap::new(),
+            unparsed: Vec::new(),
             memory_limit_bytes: engine::DEFAULT_MEMORY_LIMIT_BYTES,
-            wants_decimals: false,
         }
     }
 }
@@ -141,15 +135,14 @@ impl<'g> Tables<'g> {
         Ok(self)
     }
 
-    /// Reads numbers such as 2.50 as decimals in the CSV and JSON files that you add afterwards. Without this or the edition,
-    /// they are floats.
+    /// States the default: numbers such as 2.50 in CSV and JSON files are decimals. For floats, use `csv_as` or `json_as`.
     ///
     /// ```no_run
     /// let tables = millpond_sql::Tables::new().decimals().csv("prices", "prices.csv")?;
     /// # Ok::<(), millpond::Error>(())
     /// ```
     pub fn decimals(self) -> Self {
-        Tables { wants_decimals: true, ..self }
+        self
     }
 
     /// Adds a CSV file with a header, or all `*.csv` files of a directory, whose columns may have any order. All rows
@@ -181,8 +174,14 @@ impl<'g> Tables<'g> {
     /// # Errors
     /// Like [`csv`](Self::csv).
     pub fn csv_with(self, name: &str, path: impl AsRef<Path>, csv: Csv) -> Result<Self> {
-        let decimals = self.wants_decimals;
-        self.files(name, path.as_ref(), "csv", move |found| files::csv::table(found, csv.clone(), decimals))
+        let mut columns = Vec::new();
+        let mut tables = self.files(name, path.as_ref(), "csv", |found| files::csv::table(found, csv, &mut columns))?;
+        tables.unparsed.extend(columns.into_iter().map(|(column, error)| Unparsed {
+            table: name.into(),
+            column,
+            error,
+        }));
+        Ok(tables)
     }
 
     /// Like [`csv_with`](Self::csv_with), with the fields of `T` as the columns.
@@ -194,16 +193,16 @@ impl<'g> Tables<'g> {
         T: Serialize + DeserializeOwned + Send + 'static,
     {
         let open = move |file: &Path| FileRecords::<T>::csv(file, csv.clone());
-        self.files(name, path.as_ref(), "csv", move |found| files::typed(found, open.clone()))
+        self.files(name, path.as_ref(), "csv", move |found| files::typed(found, open))
     }
 
-    /// Adds a file with JSON objects or an array of them, or all `*.json` files of a directory. All rows determine the types.
+    /// Adds a file with JSON objects or an array of them, or all `*.json`, `*.jsonl` and `*.ndjson` files of a directory.
+    /// All rows determine the types.
     ///
     /// # Errors
     /// Like [`csv`](Self::csv).
     pub fn json(self, name: &str, path: impl AsRef<Path>) -> Result<Self> {
-        let decimals = self.wants_decimals;
-        self.files(name, path.as_ref(), "json", move |found| files::json::table(found, decimals))
+        self.files(name, path.as_ref(), "json", files::json::table)
     }
 
     /// Like [`json`](Self::json), with the fields of `T` as the columns.
@@ -231,21 +230,14 @@ impl<'g> Tables<'g> {
         mut self,
         name: &str,
         path: &Path,
-        extension: &'static str,
-        read: impl Fn(files::Listing) -> Result<Provider> + Send + 'static,
+        extension: &str,
+        read: impl FnOnce(files::Listing) -> Result<Provider>,
     ) -> Result<Self> {
         let at = |error: Error| error.context(format!("table `{name}` from {}", path.display()));
-        let (path, place) = (path.to_owned(), name.to_owned());
-        let open = move || {
-            let found = files::find(&path, extension)?;
-            let table = (!found.is_empty())
-                .then(|| Doubts::here().at(&*place).run(|| read(found)))
-                .transpose()?
-                .filter(|table| !table.schema().fields().is_empty());
-            table.ok_or_else(|| Error::configuration("there is no file of this format with any column"))
-        };
-        self.data_sets.push((name.into(), open().map_err(at)?));
-        self.openers.insert(name.into(), Box::new(open));
+        let table = files::find(path, extension).and_then(|found| (!found.is_empty()).then(|| read(found)).transpose());
+        let table = table.map_err(at)?.filter(|table| !table.schema().fields().is_empty());
+        let table = table.ok_or_else(|| at(Error::configuration("there is no file of this format with any column")))?;
+        self.data_sets.push((name.into(), table));
         Ok(self)
     }
 
@@ -271,13 +263,13 @@ impl<'g> Tables<'g> {
             return Err(Error::configuration("no table is a stream. Call `dataframe` to query data sets alone"));
         };
         let ((catalog, description), name, count) = (self.load(sql)?, graph.unused_name(PLACE), self.streams.len());
-        let plans = Plans::new(catalog, sql, &name, output);
-        let (schema, uses_batch_time) = plans.check()?;
+        let planned = Planned::new(&catalog, sql, output)?;
+        let (schema, uses_batch_time) = (Arc::new(planned.query.schema().clone()), planned.query.uses_batch_time);
         let chunks = graph.union(self.streams.into_iter().map(|(.., chunks)| chunks)).named(&name, &description);
         let run = move |chunks: Vec<(usize, RecordBatch)>, time| {
             let mut streams = vec![Vec::new(); count];
             chunks.into_iter().for_each(|(origin, chunk)| streams[origin].push(chunk));
-            plans.run(streams, time)
+            planned.run(streams, time)
         };
         // All empty batches have the same result, unless the query asks for the time.
         let of_empty = |error: Error| Error::configuration(format!("it fails for an empty batch: {error}"));
@@ -303,21 +295,7 @@ impl<'g> Tables<'g> {
         let mut description = format!("{} ({text:016x}), DataFusion {DATAFUSION_VERSION}", label(sql));
         let mut catalog = self.catalog(Vec::new());
         for (name, table) in &self.data_sets {
-            let (table, mut identity) = load(&session, name, table)?;
-            // Checkpoints know files as older rules read them. If these fail, no such checkpoint exists.
-            if let Some(open) = self.openers.get(name)
-                && let ((Ok((older, known)), _), _) =
-                    Rules::Second.apply(|| Doubts::default().watch(|| load(&session, name, &open()?)))
-                // Only the edition changes a type, and a replay cannot follow that.
-                && stored::untyped(&older).schema().fields().iter().all(|old| {
-                    let new = stored::untyped(&table).schema();
-                    new.field_with_name(old.name()).ok().is_none_or(|new| new.data_type() == old.data_type())
-                })
-                && (known != identity || older.schema() != table.schema())
-            {
-                catalog.older.push((name.clone(), older));
-                identity = known;
-            }
+            let (table, identity) = load(&session, name, table)?;
             description += &format!(", table {name} with {identity}");
             catalog.tables.push((name.clone(), table));
         }
@@ -332,7 +310,7 @@ impl<'g> Tables<'g> {
     }
 
     fn catalog(&self, tables: Vec<(String, Provider)>) -> Catalog {
-        Catalog { tables, older: Vec::new(), memory_limit_bytes: self.memory_limit_bytes }
+        Catalog { tables, unparsed: self.unparsed.clone(), memory_limit_bytes: self.memory_limit_bytes }
     }
 
     /// Plans a query over data sets and files. [`to_rdd`](crate::ToRdd::to_rdd) runs it. Files are read in pieces then, so they
@@ -355,8 +333,8 @@ impl<'g> Tables<'g> {
         if let Some((table, ..)) = self.streams.first() {
             return Err(Error::configuration(format!("`{}` is a stream. Call `query` to read it", table.name)));
         }
-        let planned = self.catalog(self.data_sets.clone()).plan(sql, Dialect::at(PLACE));
-        let ((state, plan), _) = planned.map_err(|error| error.context(label(sql)))?;
+        let planned = self.catalog(self.data_sets.clone()).plan(sql);
+        let (state, plan) = planned.map_err(|error| error.context(label(sql)))?;
         Ok(DataFrame::new(state, plan))
     }
 

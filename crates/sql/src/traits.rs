@@ -13,8 +13,8 @@ use millpond::{BatchContext, DStream, Error, Rdd, Result};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
-use crate::engine::{self, Dialect, Table, checks, stored};
-use crate::plans::{Catalog, Output, PLACE, Plans, Prepare};
+use crate::engine::{self, Table, checks, stored};
+use crate::plans::{Catalog, Output, Planned, Prepare};
 use crate::query::label;
 use crate::records::{self, Input, Mapping};
 use crate::tables::Tables;
@@ -65,10 +65,9 @@ impl<'b, T: Serialize + DeserializeOwned + Send + 'static> Sql for Rdd<'b, T> {
         let table = Table { origin: 0, name: BATCH.into(), schema: input.stored.schema(), projection: None };
         let tables =
             vec![(BATCH.into(), stored::typed(BATCH, Arc::new(table), &input.schema()).map_err(engine::refused)?)];
-        let catalog = Catalog { tables, older: Vec::new(), memory_limit_bytes: engine::DEFAULT_MEMORY_LIMIT_BYTES };
-        let plans = Plans::new(catalog, query, PLACE, Output::<U>::RECORDS);
-        self.under_edition(|| plans.check()).map_err(&at)?;
-        let run = move |chunks| plans.run(vec![chunks], time).map_err(&at);
+        let catalog = Catalog { tables, unparsed: Vec::new(), memory_limit_bytes: engine::DEFAULT_MEMORY_LIMIT_BYTES };
+        let planned = Planned::new(&catalog, query, Output::<U>::RECORDS).map_err(&at)?;
+        let run = move |chunks| planned.run(vec![chunks], time).map_err(&at);
         Ok(records::chunks_of(input.stored, self).repartition(1).glom().try_map(run).flat_map(|records| records))
     }
 }
@@ -109,7 +108,7 @@ pub trait ToRdd {
 
 impl ToRdd for DataFrame {
     fn to_rdd<U: DeserializeOwned + Send + 'static>(&self, batch: &BatchContext) -> Result<Rdd<'static, U>> {
-        let (mapping, chunks) = batch.under_edition(|| run(self, Mapping::restore::<U>, Mapping::new::<U>))?;
+        let (mapping, chunks) = run(self, Mapping::restore::<U>, Mapping::new::<U>)?;
         Ok(batch
             .source(Chunks(chunks))?
             .try_map(move |chunk| mapping.to_records::<U>(&[chunk]))
@@ -122,21 +121,17 @@ fn run(
     prepare: Prepare,
     map: fn(&Schema) -> Result<Mapping>,
 ) -> Result<(Mapping, Vec<RecordBatch>)> {
-    let (mapping, operators, state) = Dialect::at(PLACE).plan(PLACE, |dialect| {
-        let planned = engine::plan(async {
-            checks::replayable(frame.logical_plan())?;
-            if checks::uses_batch_time(frame.logical_plan())? {
-                return plan_err!("a DataFrame has no `batch_time()`. Pass the time as a constant");
-            }
-            let (dialect, is_in_doubt) = dialect.best_for(frame.logical_plan())?;
-            // The frame may come from a session with many partitions.
-            let state = engine::session(engine::config_of(dialect), frame.task_ctx().runtime_env()).state();
-            Ok((state.create_physical_plan(&prepare(frame.logical_plan().clone())?).await?, state, is_in_doubt))
-        });
-        let (operators, state, is_in_doubt) = planned.map_err(engine::refused)?;
-        Ok(((map(&operators.schema())?, operators, state), is_in_doubt))
-    })?;
-    Ok((mapping, engine::plan(engine::collect(operators, state.task_ctx())).map_err(engine::failed)?))
+    let planned = engine::plan(async {
+        checks::replayable(frame.logical_plan())?;
+        if checks::uses_batch_time(frame.logical_plan())? {
+            return plan_err!("a DataFrame has no `batch_time()`. Pass the time as a constant");
+        }
+        // The frame may come from a session with many partitions.
+        let state = engine::session(engine::config(), frame.task_ctx().runtime_env()).state();
+        Ok((state.create_physical_plan(&prepare(frame.logical_plan().clone())?).await?, state))
+    });
+    let (operators, state) = planned.map_err(engine::refused)?;
+    Ok((map(&operators.schema())?, engine::plan(engine::collect(operators, state.task_ctx())).map_err(engine::failed)?))
 }
 
 /// A result as a data set, so that a pipeline notices when it changes.

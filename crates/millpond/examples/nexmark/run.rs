@@ -35,12 +35,7 @@ pub(crate) fn run(query: Option<u8>, input: Input) -> Result<Vec<String>, Box<dy
     arrivals.chunks(input.batch as usize).for_each(|batch| queue.push(batch.to_vec()));
     (0..SILENT_BATCHES).for_each(|_| queue.push(Vec::new()));
 
-    // The watermark waits as long as the input is out of order, so no record is late.
-    let operators = ["open-auctions", "sellers", "bids", "highest"];
-    let allow = |builder: millpond::Builder, place| builder.allow(millpond::Doubt::LATE_RECORDS, place);
-    let context = operators
-        .into_iter()
-        .fold(StreamingContext::builder("nexmark").edition(2), allow)
+    let context = StreamingContext::builder("nexmark")
         .directory(place.path().join("nexmark.pond"))
         .graceful_stop_timeout(minutes(60))
         .open(|graph| {

@@ -14,7 +14,7 @@ from millpond import _codec, _columns, _millpond, _rows, _types
 from millpond._columns import Field
 from millpond._plan import Node, RowType
 
-_KEEP_RECORDS = ("window", "repartition", "gather", "per_task", "into_stream", "shuffle", "named", "union")
+_KEEP_RECORDS = ("window", "repartition", "gather", "per_task", "into_stream", "shuffle", "named", "union", "as_events")
 
 
 def elements_of(annotation: Any) -> tuple[Any, ...]:

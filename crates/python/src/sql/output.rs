@@ -102,7 +102,6 @@ fn values(array: &ArrayRef) -> Result<Vec<Datum>> {
         each(&|row| {
             let count = counts.as_primitive::<Int64Type>().value(row).into();
             let time = Value::Time(Time { kind, count, unit_ns });
-            datum::doubt_times(&time, None);
             let time = datum::datum(&time, false);
             time.as_i64()
                 .map_or(Ok(time), |_| Err(program("a time is outside of Python's years 1 to 9999. Cast it to text")))

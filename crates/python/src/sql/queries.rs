@@ -29,7 +29,7 @@ fn all<'py>(node: &Arguments<'py>, name: &str) -> Result<impl Iterator<Item = Ar
 }
 
 fn on_each_batch<'g>(node: &Arguments<'_>, inputs: Vec<(Arguments<'_>, Stream<'g>)>) -> Result<Stream<'g>> {
-    let mut tables = node.set(Tables::new().decimals(), "memory_limit_bytes", Tables::memory_limit_bytes)?;
+    let mut tables = node.set(Tables::new(), "memory_limit_bytes", Tables::memory_limit_bytes)?;
     for (table, stream) in inputs {
         let input = Input::new(&table)?;
         let schema = input.schema.clone();

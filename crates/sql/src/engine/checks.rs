@@ -15,7 +15,7 @@ use datafusion::sql::sqlparser::tokenizer::{Token, Tokenizer};
 use futures::TryFutureExt;
 
 use super::calls::Call;
-use super::{Dialect, batch_time, names, syntax, types, using};
+use super::{batch_time, names, syntax, types, using};
 
 /// Maximum number of words and operators in a query. It bounds the planner's recursion: a stack overflow ends the process.
 const MAX_TOKENS: usize = 4000;
@@ -63,7 +63,7 @@ fn parse(
         ast::Expr::Function(call) => {
             let name = call.name.to_string().trim_matches(['"', '`']).to_lowercase();
             let Some(function) = state.scalar_functions().get(&name) else { return Ok(()) };
-            if (call.filter.is_some() || call.over.is_some()) && Dialect::of(state.config()) > Dialect::Stored {
+            if call.filter.is_some() || call.over.is_some() {
                 return plan_err!("`{name}` takes no `filter` and no `over`. Write them directly after the aggregate");
             }
             check_call(&name, function, &call.args)
@@ -80,14 +80,11 @@ fn parse(
     let Statement::Statement(parsed) = inner else { return plan_err!("only queries are allowed") };
     let visit = |expression: &ast::Expr| check(expression).map_or_else(ControlFlow::Break, ControlFlow::Continue);
     ast::visit_expressions(&**parsed, visit).break_value().map_or(Ok(()), Err)?;
-    let mut written = using::Written::default();
-    if Dialect::of(state.config()) > Dialect::Stored {
-        super::grammar::mend(parsed)?;
-        written = using::prepare(parsed, state.aggregate_functions().keys().cloned().collect());
-        syntax::prepare(parsed);
-        if has_twins {
-            syntax::tell_casts_apart(parsed);
-        }
+    super::grammar::mend(parsed)?;
+    let written = using::prepare(parsed, state.aggregate_functions().keys().cloned().collect());
+    syntax::prepare(parsed);
+    if has_twins {
+        syntax::tell_casts_apart(parsed);
     }
     Ok((statement, written))
 }
@@ -100,7 +97,6 @@ async fn plan(state: &SessionState, sql: &str, check_call: CheckCall) -> Result<
         // A query may select a column that only depends on the keys of its `group by`.
         let enclosed = state.statement_to_plan(super::uniqueness::enclose(statement.clone()));
         let error = match enclosed.or_else(|_| state.statement_to_plan(statement)).await {
-            Ok(plan) if Dialect::of(state.config()) == Dialect::Stored => return Ok(plan),
             Ok(plan) => return using::merge_keys(plan, &written),
             Err(error) => error,
         };

@@ -21,14 +21,14 @@ use datafusion::optimizer::analyzer::type_coercion::TypeCoercionRewriter;
 use super::calls::Call;
 use super::functions::{aggregate, exact_cast, function, kept_regex};
 use super::scope::{self, Scope, text_of};
-use super::{Dialect, extremes, frames, keys, numbers, times, types};
+use super::{extremes, frames, keys, numbers, times, types};
 
 #[derive(Debug)]
-pub(super) struct ChooseTypes(pub(super) Dialect);
+pub(super) struct ChooseTypes;
 
 impl AnalyzerRule for ChooseTypes {
     fn analyze(&self, plan: LogicalPlan, _: &ConfigOptions) -> Result<LogicalPlan> {
-        Chooser { dialect: self.0, counts_nanoseconds: counts_nanoseconds(&plan)? }.node(plan, &DFSchema::empty())
+        Chooser { counts_nanoseconds: counts_nanoseconds(&plan)? }.node(plan, &DFSchema::empty())
     }
 
     fn name(&self) -> &str {
@@ -64,21 +64,7 @@ pub(super) fn counts_nanoseconds(plan: &LogicalPlan) -> Result<bool> {
     Ok(is_found)
 }
 
-/// Returns for each division of a query whether a dialect drops its fraction.
-pub(super) fn whole_quotients(plan: &LogicalPlan, dialect: Dialect) -> Result<Vec<bool>> {
-    let (mut found, mut is_cast) = (Vec::new(), false);
-    visit(&ChooseTypes(dialect).analyze(plan.clone(), &ConfigOptions::new())?, |part, scope| {
-        let is_division = matches!(part, Expr::BinaryExpr(BinaryExpr { op: Operator::Divide, .. }))
-            || matches!(Call::of(part), Some((Call::Signed(Operator::Divide) | Call::Decimal(Operator::Divide), _)));
-        found.extend(is_division.then(|| is_cast || scope.type_of(part).is_integer()));
-        is_cast = (matches!(part, Expr::Cast(_)) || matches!(Call::of(part), Some((Call::Convert(_), _))))
-            && scope.type_of(part).is_integer();
-    })?;
-    Ok(found)
-}
-
 struct Chooser {
-    dialect: Dialect,
     counts_nanoseconds: bool,
 }
 
@@ -109,7 +95,7 @@ impl Chooser {
             _ => TypeCoercionRewriter::new(&scope.schema).f_up(self.expression(part, &scope)?),
         };
         let new = scope::replace(new, |whole| {
-            let whole = whole.transform_down_up(|part| Ok(numbers::bucket(part, &scope)), choose)?.data;
+            let whole = whole.transform_up(choose)?.data;
             let exact = |part| keys::of_expression(exact_cast(part, &scope).data, &scope);
             whole.transform_up(|part| Ok(Transformed::yes(extremes::compared(exact(part)?, &scope)))).data()
         });
@@ -152,7 +138,7 @@ impl Chooser {
     }
 
     fn expression(&self, mut expression: Expr, scope: &Scope<'_>) -> Result<Expr> {
-        let arithmetic = |left, operator, right| Ok(numbers::arithmetic(left, operator, right, scope, self.dialect));
+        let arithmetic = |left, operator, right| Ok(numbers::arithmetic(left, operator, right, scope));
         match Call::of(&expression) {
             Some((Call::Decimal(operator), [left, right])) => {
                 return arithmetic(left.clone(), *operator, right.clone());
@@ -166,11 +152,8 @@ impl Chooser {
         let unify =
             |values: Vec<&mut Expr>, why| self.unify(values.into_iter().map(|value| (value, scope)).collect(), why);
         let is_time = |value: &Expr| matches!(scope.type_of(value), Timestamp(..));
-        let is_local_day = |time: &Expr, day: &Expr| {
-            self.dialect == Dialect::Integers
-                && times::is_on_clocks(time, scope)
-                && scope.type_of(day) == DataType::Date32
-        };
+        let is_local_day =
+            |time: &Expr, day: &Expr| times::is_on_clocks(time, scope) && scope.type_of(day) == DataType::Date32;
         let take = |value: &mut Expr| std::mem::take(value);
         match &mut expression {
             Expr::BinaryExpr(BinaryExpr { left, op, right }) => match op {
@@ -185,7 +168,7 @@ impl Chooser {
                     unify(vec![left, right], Use::Compared)
                 }
                 Operator::Plus | Operator::Minus if is_time(left) || is_time(right) => {
-                    let local = times::by_clocks(left, *op, right, scope).filter(|_| self.dialect == Dialect::Integers);
+                    let local = times::by_clocks(left, *op, right, scope);
                     return Ok(local.unwrap_or(expression));
                 }
                 Operator::RegexMatch | Operator::RegexIMatch | Operator::RegexNotMatch | Operator::RegexNotIMatch => {
@@ -251,14 +234,14 @@ impl Chooser {
                     **filter = take(filter).is_true();
                 }
                 extremes::replace(&mut call.func, &call.params.args, scope);
-                aggregate(call.func.name(), &mut call.params.args, call.params.filter.as_deref(), scope, self.dialect)?
+                aggregate(call.func.name(), &mut call.params.args, call.params.filter.as_deref(), scope)?
             }
             Expr::WindowFunction(call) => {
                 frames::check(call, scope)?;
                 if let WindowFunctionDefinition::AggregateUDF(function) = &mut call.fun {
                     extremes::replace(function, &call.params.args, scope);
                 }
-                aggregate(call.fun.name(), &mut call.params.args, call.params.filter.as_deref(), scope, self.dialect)?
+                aggregate(call.fun.name(), &mut call.params.args, call.params.filter.as_deref(), scope)?
             }
             _ => {}
         }
@@ -279,7 +262,7 @@ impl Chooser {
             }
         }
         let found = Vec::from_iter(values.iter().map(|(value, scope)| scope.type_of(value)).filter(|of| !of.is_null()));
-        let are_local = self.dialect == Dialect::Integers && times::are_local(&values);
+        let are_local = times::are_local(&values);
         let has_interval = found.iter().any(|of| matches!(of, DataType::Interval(_)));
         if why == Use::Compared && (are_local || has_interval && found.iter().all(DataType::is_temporal)) {
             return times::unify(&mut values, are_local);
@@ -301,10 +284,7 @@ impl Chooser {
             numbers::unify_decimals(&mut values);
         } else if found.iter().any(|of| matches!(of, Timestamp(..) | Duration(_))) {
             times::unify(&mut values, false);
-        } else if (why, self.dialect) == (Use::Chosen, Dialect::Integers)
-            && found.contains(&UInt64)
-            && found.iter().all(DataType::is_integer)
-        {
+        } else if why == Use::Chosen && found.contains(&UInt64) && found.iter().all(DataType::is_integer) {
             numbers::unify_integers(&mut values);
         }
     }

@@ -10,7 +10,7 @@ use datafusion::logical_expr::{Cast, Expr, ExprSchemable, ScalarUDF, TryCast, ca
 
 use super::calls::{Call, convert};
 use super::scope::{Scope, text_of};
-use super::{Dialect, decimal, guards, numbers, times, types};
+use super::{decimal, guards, numbers, times, types};
 
 /// Returns what replaces a call.
 pub(super) fn function(call: &ScalarFunction, scope: &Scope<'_>, counts_nanoseconds: bool) -> Result<Option<Expr>> {
@@ -128,18 +128,10 @@ fn field_arguments(whole: Expr, name: &Expr, scope: &Scope<'_>) -> Result<Vec<Ex
     Ok(vec![if whole.nullable(&scope.schema)? { Call::Masked.on([whole]) } else { whole }, name.clone()])
 }
 
-pub(super) fn aggregate(
-    name: &str,
-    arguments: &mut [Expr],
-    filter: Option<&Expr>,
-    scope: &Scope<'_>,
-    dialect: Dialect,
-) -> Result<()> {
+pub(super) fn aggregate(name: &str, arguments: &mut [Expr], filter: Option<&Expr>, scope: &Scope<'_>) -> Result<()> {
     match (name, &mut *arguments) {
         // These are quotients too.
-        ("avg" | "median", [value])
-            if dialect == Dialect::Integers && matches!(scope.type_of(value), Decimal128(_, ..=decimal::PLACES)) =>
-        {
+        ("avg" | "median", [value]) if matches!(scope.type_of(value), Decimal128(_, ..=decimal::PLACES)) => {
             *value = cast(std::mem::take(value), types::DECIMAL)
         }
         ("lag" | "lead", [value, _, default]) if scope.type_of(value).is_decimal() => {

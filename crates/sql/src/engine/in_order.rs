@@ -23,18 +23,15 @@ use datafusion::physical_plan::windows::{BoundedWindowAggExec, WindowAggExec};
 use datafusion::physical_plan::{DisplayAs, DisplayFormatType, ExecutionPlan, PlanProperties};
 use futures::{TryStreamExt, stream};
 
-use super::Dialect;
-
 type Plan = Arc<dyn ExecutionPlan>;
 
 #[derive(Debug)]
-pub(super) struct ReadInOrder(pub(super) Dialect);
+pub(super) struct ReadInOrder;
 
 impl PhysicalOptimizerRule for ReadInOrder {
     fn optimize(&self, plan: Plan, options: &ConfigOptions) -> Result<Plan> {
         let wrap = |node: Plan| match partitions(&node) {
             2.. => Ok(Transformed::yes(in_order(node, false))),
-            _ if self.0 == Dialect::Stored => Ok(Transformed::no(node)),
             _ if adds_nulls(&node) => Ok(Transformed::yes(in_order(node, true))),
             _ if has_ordered_window(&node) => node.map_children(|input| Ok(Transformed::yes(in_order(input, true)))),
             _ => Ok(Transformed::no(node)),

@@ -1,7 +1,7 @@
 //! DataFusion as Millpond runs it: one partition, one thread, bounded memory, and no silent overflow.
 //!
 //! A query passes `checks`, `syntax`, `names`, `uniqueness` and `using` on its way to a plan. The analyzer then rewrites expressions (`stored`, `coercion`,
-//! `overflow`, `frames`), and `optimizer` adds `correlated`, `sets` and `guards`. `dialect` says which of that applies to a batch. `table` and
+//! `overflow`, `frames`), and `optimizer` adds `correlated`, `sets` and `guards`. `table` and
 //! `batch_time` pass the input of one run to a plan that was made before.
 
 mod as_written;
@@ -14,7 +14,6 @@ mod coercion;
 mod column_lists;
 mod correlated;
 mod decimal;
-mod dialect;
 mod extremes;
 mod fractions;
 mod frames;
@@ -57,7 +56,6 @@ use datafusion::prelude::{SessionConfig, SessionContext};
 use futures::StreamExt;
 use millpond::{BatchTime, Error, ErrorKind};
 
-pub(crate) use dialect::Dialect;
 pub(crate) use table::{Contents, Table};
 
 /// Number of rows that operators handle at once.
@@ -68,10 +66,6 @@ pub(crate) const PLANNER_STACK_BYTES: usize = 256 << 20;
 
 /// Returns the settings that all sessions share.
 pub(crate) fn config() -> SessionConfig {
-    config_of(Dialect::Integers)
-}
-
-pub(crate) fn config_of(dialect: Dialect) -> SessionConfig {
     let mut config = SessionConfig::new().with_target_partitions(1).with_batch_size(CHUNK_ROWS);
     let options = config.options_mut();
     options.sql_parser.enable_ident_normalization = false;
@@ -80,19 +74,17 @@ pub(crate) fn config_of(dialect: Dialect) -> SessionConfig {
     options.optimizer.enable_join_dynamic_filter_pushdown = false;
     options.optimizer.enable_topk_dynamic_filter_pushdown = false;
     options.optimizer.enable_aggregate_dynamic_filter_pushdown = false;
-    if dialect > Dialect::Stored {
-        // For `using`.
-        options.sql_parser.collect_spans = true;
-        // It loses the groups whose values are all null.
-        options.optimizer.enable_topk_aggregation = false;
-        // It confuses a struct with a computed one of the same name.
-        options.optimizer.enable_leaf_expression_pushdown = false;
-        // `optimizer` repeats the rules itself.
-        options.optimizer.max_passes = 1;
-        // It also compares the mark of UUIDs, which only planning needs.
-        options.execution.skip_physical_aggregate_schema_check = true;
-    }
-    config.with_extension(Arc::new(dialect))
+    // For `using`.
+    options.sql_parser.collect_spans = true;
+    // It loses the groups whose values are all null.
+    options.optimizer.enable_topk_aggregation = false;
+    // It confuses a struct with a computed one of the same name.
+    options.optimizer.enable_leaf_expression_pushdown = false;
+    // `optimizer` repeats the rules itself.
+    options.optimizer.max_passes = 1;
+    // It also compares the mark of UUIDs, which only planning needs.
+    options.execution.skip_physical_aggregate_schema_check = true;
+    config
 }
 
 /// Returns an environment that never spills to disk.
@@ -107,36 +99,31 @@ fn pool(limit_bytes: u64) -> Arc<dyn MemoryPool> {
 
 pub(crate) fn session(config: SessionConfig, environment: Arc<RuntimeEnv>) -> SessionContext {
     let mut rules = PhysicalOptimizer::new().rules;
-    let dialect = Dialect::of(&config);
-    rules.insert(0, Arc::new(in_order::ReadInOrder(dialect)));
+    rules.insert(0, Arc::new(in_order::ReadInOrder));
     let mut state = SessionStateBuilder::new()
         .with_config(config)
         .with_runtime_env(environment)
         .with_default_features()
         .with_analyzer_rule(Arc::new(overflow::FailOnOverflow))
         .with_physical_optimizer_rules(rules);
-    if dialect > Dialect::Stored {
-        state.expr_planners().get_or_insert_default().insert(0, Arc::new(syntax::Planner));
-        state
-            .scalar_functions()
-            .get_or_insert_default()
-            .extend([calls::Call::AsText, calls::Call::Untyped, calls::Call::Apart].map(|call| Arc::new(call.into())));
-        state.scalar_functions().get_or_insert_default().extend(as_written::functions());
-        state.aggregate_functions().get_or_insert_default().push(Arc::new(percentile::Percentile::default().into()));
-        let mut analyzer = Analyzer::new().rules;
-        // The last rule is DataFusion's own coercion.
-        analyzer.insert(analyzer.len() - 1, Arc::new(stored::CastStored));
-        analyzer.insert(analyzer.len() - 1, Arc::new(coercion::ChooseTypes(dialect)));
-        if dialect == Dialect::Integers {
-            analyzer.push(Arc::new(fractions::RoundOnce));
-        }
-        state = state
-            .with_type_planner(Arc::new(syntax::Planner))
-            .with_relation_planners(vec![Arc::new(column_lists::ColumnLists), Arc::new(uniqueness::Enclosed)])
-            .with_analyzer_rules(analyzer)
-            .with_analyzer_rule(Arc::new(frames::OwnFrames))
-            .with_optimizer_rules(optimizer::rules());
-    }
+    state.expr_planners().get_or_insert_default().insert(0, Arc::new(syntax::Planner));
+    state
+        .scalar_functions()
+        .get_or_insert_default()
+        .extend([calls::Call::AsText, calls::Call::Untyped, calls::Call::Apart].map(|call| Arc::new(call.into())));
+    state.scalar_functions().get_or_insert_default().extend(as_written::functions());
+    state.aggregate_functions().get_or_insert_default().push(Arc::new(percentile::Percentile::default().into()));
+    let mut analyzer = Analyzer::new().rules;
+    // The last rule is DataFusion's own coercion.
+    analyzer.insert(analyzer.len() - 1, Arc::new(stored::CastStored));
+    analyzer.insert(analyzer.len() - 1, Arc::new(coercion::ChooseTypes));
+    analyzer.push(Arc::new(fractions::RoundOnce));
+    state = state
+        .with_type_planner(Arc::new(syntax::Planner))
+        .with_relation_planners(vec![Arc::new(column_lists::ColumnLists), Arc::new(uniqueness::Enclosed)])
+        .with_analyzer_rules(analyzer)
+        .with_analyzer_rule(Arc::new(frames::OwnFrames))
+        .with_optimizer_rules(optimizer::rules());
     let context = SessionContext::new_with_state(state.build());
     context.register_udf(batch_time::function());
     context.register_udf(Arc::unwrap_or_clone(datafusion::functions::math::signum()).with_aliases(["sign"]));

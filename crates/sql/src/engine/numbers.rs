@@ -2,10 +2,8 @@
 
 use datafusion::arrow::datatypes::DataType::{self, Decimal128, Decimal256, Float64, Int64, UInt64};
 use datafusion::common::ScalarValue;
-use datafusion::common::tree_node::Transformed;
 use datafusion::logical_expr::{BinaryExpr, Expr, Operator, binary_expr, cast, lit};
 
-use super::Dialect;
 use super::calls::{Call, convert};
 use super::decimal::{DECIMAL, DIGITS, PLACES};
 use super::scope::{self, Scope};
@@ -98,14 +96,14 @@ fn decimals(left: Expr, operator: Operator, right: Expr, scope: &Scope<'_>) -> E
     }
 }
 
-pub(super) fn arithmetic(left: Expr, operator: Operator, right: Expr, scope: &Scope<'_>, dialect: Dialect) -> Expr {
+pub(super) fn arithmetic(left: Expr, operator: Operator, right: Expr, scope: &Scope<'_>) -> Expr {
     let types = [&left, &right].map(|operand| scope.type_of(operand));
     if types.iter().all(DataType::is_integer) {
-        return integers(left, operator, right, scope, dialect);
+        return integers(left, operator, right, scope);
     }
     let has = |test: fn(&DataType) -> bool| types.iter().any(test);
     // Arrow cuts a quotient off after four more places than the dividend has.
-    let needs_places = has(DataType::is_floating) || operator == Operator::Divide && dialect == Dialect::Integers;
+    let needs_places = has(DataType::is_floating) || operator == Operator::Divide;
     if (has(is_wide) || has(DataType::is_decimal) && needs_places)
         && let Some((left, right)) = exact(&left, scope).zip(exact(&right, scope))
     {
@@ -121,11 +119,11 @@ fn is_never_negative(number: &Expr, scope: &Scope<'_>) -> bool {
     matches!(number, Expr::Literal(ScalarValue::Int64(Some(0..)), _)) || scope.type_of(number).is_unsigned_integer()
 }
 
-fn integers(left: Expr, operator: Operator, right: Expr, scope: &Scope<'_>, dialect: Dialect) -> Expr {
+fn integers(left: Expr, operator: Operator, right: Expr, scope: &Scope<'_>) -> Expr {
     let types = [&left, &right].map(|operand| scope.type_of(operand));
     let is_signed = match types.iter().all(DataType::is_unsigned_integer) {
-        true if operator == Operator::Minus && dialect >= Dialect::SignedDifferences => true,
-        false if types.contains(&UInt64) && dialect == Dialect::Integers => {
+        true if operator == Operator::Minus => true,
+        false if types.contains(&UInt64) => {
             operator == Operator::Minus || !is_never_negative(&left, scope) || !is_never_negative(&right, scope)
         }
         _ => return binary_expr(left, operator, right),
@@ -134,20 +132,6 @@ fn integers(left: Expr, operator: Operator, right: Expr, scope: &Scope<'_>, dial
         true => Call::Signed(operator).on([left, right]),
         false => binary_expr(cast(left, UInt64), operator, cast(right, UInt64)),
     }
-}
-
-/// Makes `x / n * n` divide as integers in every dialect. With decimals it would do nothing.
-pub(super) fn bucket(expression: Expr, scope: &Scope<'_>) -> Transformed<Expr> {
-    if let Expr::BinaryExpr(BinaryExpr { left: quotient, op: Operator::Multiply, right: size }) = &expression
-        && let Expr::BinaryExpr(BinaryExpr { left, op: Operator::Divide, right }) = &**quotient
-        && right == size
-        && is_never_negative(size, scope)
-        && scope.type_of(left) == UInt64
-    {
-        let size = cast((**size).clone(), UInt64);
-        return Transformed::yes((**left).clone() / size.clone() * size);
-    }
-    Transformed::no(expression)
 }
 
 /// Prepares values that are compared with a decimal, or that take its place.

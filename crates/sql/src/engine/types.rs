@@ -15,7 +15,6 @@ use datafusion::arrow::datatypes::{
 };
 use datafusion::common::{exec_datafusion_err, exec_err};
 use datafusion::error::Result;
-use millpond_connector::doubt::{Doubt, Doubts};
 use uuid::Uuid;
 
 use super::decimal;
@@ -169,10 +168,6 @@ fn times(column: &ArrayRef, to: &DataType) -> Result<ArrayRef> {
         }
         DataType::Timestamp(unit, _) | DataType::Duration(unit) => {
             let size = unit_ns(*unit);
-            if *unit == TimeUnit::Microsecond {
-                let cut = all.iter().flatten().filter(|ns| *ns % size != 0).count() as u64;
-                Doubts::here().note(Doubt::CUT_TIME, cut, "a query computes with a time that has nanoseconds");
-            }
             counts(&|ns| ns.div_euclid(size), to)
         }
         _ => exec_err!("a time does not fit {to}"),

@@ -11,9 +11,7 @@ use datafusion::arrow::compute::{CastOptions, cast_with_options};
 use datafusion::arrow::datatypes::{DataType, Date32Type, Field, Schema, TimeUnit};
 use millpond::Result;
 use millpond::source::{Csv, RecordRef};
-use millpond_connector::doubt::{Doubt, Doubts};
 use millpond_connector::remedy::Term;
-use millpond_connector::rules::Rules;
 use millpond_local::file_records::FileRecords;
 use millpond_local::{Cell, DecodeRow, Row};
 
@@ -39,7 +37,7 @@ enum Kind {
     Date,
     /// With whether it has an offset.
     Time(TimeUnit, bool),
-    /// Text that a setting would make a number or a date, with the warning that says so. Queries may parse it themselves.
+    /// Text that a setting would make a number or a date, with the error for a query that reads it.
     Unparsed(Box<str>),
     Text,
 }
@@ -65,31 +63,17 @@ impl Kind {
         };
     }
 
-    fn data_type(self, column: &str, wants_decimals: bool) -> Result<DataType> {
+    fn data_type(self) -> Result<DataType> {
         Ok(match self {
             Kind::Empty => DataType::Null,
             Kind::Boolean => DataType::Boolean,
             Kind::Integer(_) | Kind::LongInteger => DataType::Int64,
-            Kind::Fraction(digits) => type_of_fractions(column, Some(digits), wants_decimals),
+            Kind::Fraction(digits) => type_of_fractions(Some(digits)),
             Kind::Float => DataType::Float64,
             Kind::Ambiguous(message) => return Err(unfit(message)),
             Kind::Date => DataType::Date32,
-            Kind::Time(unit, true) if Rules::of_batch() >= Rules::Third => {
-                let doubts = Doubts::here().part(column);
-                let has_zone = doubts.prevents(Doubt::ZONELESS_COLUMN);
-                doubts.note(
-                    Doubt::ZONELESS_COLUMN,
-                    (!has_zone).into(),
-                    format_args!("column `{column}` loses its zone"),
-                );
-                DataType::Timestamp(unit, has_zone.then(|| UTC.into()))
-            }
-            Kind::Time(unit, _) => DataType::Timestamp(unit, None),
-            Kind::Unparsed(detail) => {
-                Doubts::here().part(column).raise(Doubt::UNPARSED_COLUMN, 1, detail)?;
-                DataType::Utf8
-            }
-            Kind::Text => DataType::Utf8,
+            Kind::Time(unit, has_offset) => DataType::Timestamp(unit, has_offset.then(|| UTC.into())),
+            Kind::Unparsed(_) | Kind::Text => DataType::Utf8,
         })
     }
 }
@@ -121,7 +105,8 @@ fn kind_of(cell: Cell<'_>, record: &RecordRef<'_>) -> Kind {
         _ => return kind,
     };
     let (place, name) = (place(record), &cell.column.name);
-    Kind::Unparsed(format!("{place}: column `{name}` is read as text, because `{setting}` is not set").into())
+    let remedy = Term("with `csv_with`, or give the types with `csv_as`", "on the FileTable");
+    Kind::Unparsed(format!("{place}: column `{name}` has more than one reading. Set `{setting}` {remedy}").into())
 }
 
 fn kind_of_number(text: &str) -> Kind {
@@ -215,7 +200,7 @@ fn columns_of(path: &Path, csv: &Csv) -> Result<(Vec<String>, Vec<Kind>)> {
     Ok(used.map(|(column, kind)| (column.name, kind)).unzip())
 }
 
-fn schema_of(files: &[PathBuf], csv: &Csv, wants_decimals: bool) -> Result<Schema> {
+fn schema_of(files: &[PathBuf], csv: &Csv, unparsed: &mut Vec<(String, Box<str>)>) -> Result<Schema> {
     let (mut names, mut kinds) = (Vec::new(), Vec::new());
     for path in files {
         let (own_names, own_kinds) = columns_of(path, csv)?;
@@ -232,17 +217,20 @@ fn schema_of(files: &[PathBuf], csv: &Csv, wants_decimals: bool) -> Result<Schem
             )));
         }
     }
-    let fields = names
-        .into_iter()
-        .zip(kinds)
-        .map(|(name, kind)| Ok(Field::new(&name, kind.data_type(&name, wants_decimals)?, true)));
+    let fields = names.into_iter().zip(kinds).map(|(name, kind)| {
+        if let Kind::Unparsed(error) = &kind {
+            unparsed.push((name.clone(), error.clone()));
+        }
+        Ok(Field::new(name, kind.data_type()?, true))
+    });
     Ok(Schema::new(fields.collect::<Result<Vec<_>>>()?))
 }
 
-pub(crate) fn table(files: Listing, csv: Csv, wants_decimals: bool) -> Result<Provider> {
-    let schema = Arc::new(schema_of(&files.paths(), &csv, wants_decimals)?);
+/// Adds each column that needs a setting to `unparsed`, with its error.
+pub(crate) fn table(files: Listing, csv: Csv, unparsed: &mut Vec<(String, Box<str>)>) -> Result<Provider> {
+    let schema = Arc::new(schema_of(&files.paths(), &csv, unparsed)?);
     let open = move |path: &Path| FileRecords::rows(path, csv.clone(), EachCell(value));
-    super::table(schema.clone(), files, None, open, move |rows, file| {
+    super::table(schema.clone(), files, open, move |rows, file| {
         let (header, strict) = (file.columns()?, CastOptions { safe: false, ..CastOptions::default() });
         let column = |field: &Arc<Field>| {
             let place = position(header.iter().map(|column| &column.name), field.name());

@@ -21,7 +21,7 @@ type Object = Map<String, Value>;
 /// How a record writes its numbers, by the bits of their floats. A [`Value`] has lost that.
 type Written = HashMap<u64, Option<Digits>>;
 
-pub(crate) fn table(files: Listing, wants_decimals: bool) -> Result<Provider> {
+pub(crate) fn table(files: Listing) -> Result<Provider> {
     let (mut failure, mut last_place) = (None, String::new());
     let mut numbers = Numbers::default();
     let chunks = files.paths().into_iter().flat_map(|path| {
@@ -36,9 +36,9 @@ pub(crate) fn table(files: Listing, wants_decimals: bool) -> Result<Provider> {
     }));
     failure.map_or(Ok(()), Err)?;
     let schema = schema.map_err(|error| unfit(error).context(last_place))?;
-    let schema = Arc::new(Schema::new(numbers.fields_of(schema.fields(), wants_decimals)));
+    let schema = Arc::new(Schema::new(numbers.fields_of(schema.fields())));
     let open = |path: &Path| FileRecords::json::<Object>(path, Utf8);
-    super::table(schema.clone(), files, None, open, move |rows, _| {
+    super::table(schema.clone(), files, open, move |rows, _| {
         let (builder, text) = (ReaderBuilder::new(schema.clone()), rows.concat());
         let reader = builder.with_batch_size(CHUNK_ROWS).with_coerce_primitive(true).build(text.as_bytes());
         reader.and_then(Iterator::collect).map_err(unfit)
@@ -92,17 +92,16 @@ struct Numbers {
 
 impl Numbers {
     /// Decides for each column of doubles whether it has decimals.
-    fn fields_of(&self, fields: &Fields, wants_decimals: bool) -> Fields {
-        let typed =
-            |field: &Field| Some(self.fields.get(field.name())?.field(field.name(), field, wants_decimals).into());
+    fn fields_of(&self, fields: &Fields) -> Fields {
+        let typed = |field: &Field| Some(self.fields.get(field.name())?.field(field).into());
         fields.iter().map(|field| typed(field).unwrap_or_else(|| field.clone())).collect()
     }
 
-    fn field(&self, name: &str, field: &Field, wants_decimals: bool) -> Field {
+    fn field(&self, field: &Field) -> Field {
         field.clone().with_data_type(match field.data_type() {
-            DataType::Float64 => type_of_fractions(name, (!self.has_exponent).then_some(self.digits), wants_decimals),
-            DataType::List(element) => DataType::List(self.field(name, element, wants_decimals).into()),
-            DataType::Struct(fields) => DataType::Struct(self.fields_of(fields, wants_decimals)),
+            DataType::Float64 => type_of_fractions((!self.has_exponent).then_some(self.digits)),
+            DataType::List(element) => DataType::List(self.field(element).into()),
+            DataType::Struct(fields) => DataType::Struct(self.fields_of(fields)),
             other => other.clone(),
         })
     }

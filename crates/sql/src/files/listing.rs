@@ -5,7 +5,6 @@ use std::path::{Path, PathBuf};
 
 use datafusion::arrow::datatypes::Field;
 use millpond::Result;
-use millpond_connector::rules::Rules;
 use percent_encoding::percent_decode_str;
 
 use super::unfit;
@@ -38,20 +37,21 @@ impl Listing {
             self.files.push((std::path::absolute(path)?, partition));
             return Ok(());
         }
-        let is_new = Rules::of_batch() >= Rules::Third;
         // `FileSink` gives its JSON no extension.
-        let has_json_parts = is_new && extension == "json" && is_numbered(path, "batch-");
+        let has_json_parts = extension == "json" && is_numbered(path, "batch-");
         for entry in path.read_dir()? {
             let path = entry?.path();
             let (name, mut partition) = (name_of(&path), partition.clone());
             let is_part = match (path.is_dir(), name.split_once('=')) {
                 (true, Some((column, value))) => {
-                    partition.extend(is_new.then(|| (decoded(column), (value != MISSING).then(|| decoded(value)))));
+                    partition.push((decoded(column), (value != MISSING).then(|| decoded(value))));
                     true
                 }
-                (true, None) => is_numbered(&path, "batch-") && is_new,
+                (true, None) => is_numbered(&path, "batch-"),
                 (false, _) => {
-                    name.to_lowercase().ends_with(&format!(".{extension}"))
+                    let own = name.rsplit_once('.').unwrap_or_default().1.to_lowercase();
+                    own == extension
+                        || extension == "json" && matches!(&*own, "jsonl" | "ndjson")
                         || has_json_parts && is_numbered(&path, "part-")
                 }
             };

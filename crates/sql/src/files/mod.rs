@@ -21,8 +21,6 @@ use datafusion::physical_plan::streaming::PartitionStream;
 use datafusion::prelude::{ParquetReadOptions, SessionContext};
 use millpond::source::RecordRef;
 use millpond::{Error, Result};
-use millpond_connector::doubt::{Doubt, Doubts};
-use millpond_connector::rules::Rules;
 use millpond_local::file_records::FileRecords;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
@@ -35,9 +33,12 @@ pub(crate) use listing::Listing;
 
 pub(crate) type Provider = Arc<dyn TableProvider>;
 
+/// The name of the scans of which a table of files consists.
+pub(crate) const PART: &str = "files";
+
 /// Returns the files of the table at `path`.
 pub(crate) fn find(path: &Path, extension: &str) -> Result<Listing> {
-    if path.is_dir() && Rules::of_batch() >= Rules::Third {
+    if path.is_dir() {
         let directory = path.canonicalize().map_err(unfit)?;
         // The path may be that of a partition.
         for root in directory.ancestors() {
@@ -73,14 +74,8 @@ pub(crate) fn parquet(session: &SessionContext, files: Listing) -> Result<Provid
 }
 
 /// Returns the type of a column with fractions. It has no `digits` if a number has an exponent or is not finite.
-fn type_of_fractions(column: &str, digits: Option<Digits>, wants_decimals: bool) -> DataType {
-    let (doubts, is_new) = (Doubts::here().part(column), Rules::of_batch() >= Rules::Third);
-    match digits.and_then(Digits::data_type) {
-        Some(decimal) if wants_decimals || is_new && doubts.prevents(Doubt::FLOAT_COLUMN) => return decimal,
-        Some(_) if is_new => doubts.note(Doubt::FLOAT_COLUMN, 1, format_args!("column `{column}` is read as floats")),
-        _ => {}
-    }
-    DataType::Float64
+fn type_of_fractions(digits: Option<Digits>) -> DataType {
+    digits.and_then(Digits::data_type).unwrap_or(DataType::Float64)
 }
 
 /// Returns a table with the columns of `T`.
@@ -90,26 +85,22 @@ pub(crate) fn typed<T: Serialize + DeserializeOwned + Send + 'static>(
 ) -> Result<Provider> {
     let input = records::Input::of::<T>()?;
     let (schema, columns) = (input.schema(), input.stored);
-    let stored =
-        table(columns.schema(), files, Some(Doubts::here()), open, move |rows, _| records::to_chunks(&columns, &rows))?;
-    engine::stored::typed("files", stored, &schema).map_err(refused)
+    let stored = table(columns.schema(), files, open, move |rows, _| records::to_chunks(&columns, &rows))?;
+    engine::stored::typed(PART, stored, &schema).map_err(refused)
 }
 
-/// Each file begins a new chunk. Checkpoints have a hash that depends on that. `doubts` are those of the table, unless the
-/// search for its types has raised them.
+/// Each file begins a new chunk. Checkpoints have a hash that depends on that.
 fn table<T: Send + 'static>(
     schema: SchemaRef,
     files: Listing,
-    doubts: Option<Doubts>,
     open: impl Fn(&Path) -> Result<FileRecords<T>> + Send + Sync + 'static,
     convert: impl Fn(Vec<T>, &FileRecords<T>) -> Result<Vec<RecordBatch>> + Send + Sync + 'static,
 ) -> Result<Provider> {
     let convert = Arc::new(convert);
     let read = move |path: PathBuf| -> Result<Chunks> {
-        let (doubts, convert) = (doubts.clone().unwrap_or_else(Doubts::here), convert.clone());
-        let mut file = doubts.run(|| open(&path))?;
+        let (mut file, convert) = (open(&path)?, convert.clone());
         let next = move || {
-            let rows = doubts.run(|| file.next_chunk(CHUNK_ROWS)).transpose()?;
+            let rows = file.next_chunk(CHUNK_ROWS).transpose()?;
             Some(rows.and_then(|rows| convert(rows, &file).map_err(|error| error.context(path.display()))))
         };
         Ok(Box::new(iter::from_fn(next).flat_map(|chunks| match chunks {

@@ -40,7 +40,7 @@ pub(super) fn table(listing: &Listing, read: impl Fn(Vec<PathBuf>) -> Result<Pro
 }
 
 fn with_constants(rows: Provider, added: &[Field], partition: &Partition) -> datafusion::error::Result<LogicalPlan> {
-    let rows = LogicalPlanBuilder::scan("files", provider_as_source(rows), None)?;
+    let rows = LogicalPlanBuilder::scan(super::PART, provider_as_source(rows), None)?;
     let mut columns = Vec::from_iter(rows.schema().columns().into_iter().map(Expr::Column));
     for field in added {
         let constant = ScalarValue::from(value(partition, field.name())).cast_to(field.data_type())?;

@@ -2,12 +2,10 @@
 
 use datafusion::arrow::datatypes::DataType;
 use datafusion::error::Result;
-use datafusion::execution::{SessionState, SessionStateBuilder};
+use datafusion::execution::SessionState;
 use datafusion::logical_expr::LogicalPlan;
-use millpond_connector::doubt::{Doubt, Doubts};
 
-use crate::engine::{self, Dialect, checks, stored};
-use crate::plans::PLACE;
+use crate::engine::{checks, stored};
 
 /// Plans a query. A value that only passes through it is shown as it is stored, except for the bytes of a UUID.
 pub(super) async fn plan(session: &SessionState, sql: &str) -> Result<LogicalPlan> {
@@ -22,20 +20,8 @@ fn has_bytes(of: &DataType) -> bool {
     }
 }
 
-/// Returns the session for a plan. It has no edition, so the quotient of a `u64` keeps its fraction.
-pub(super) fn session_for(plan: &LogicalPlan, session: SessionState) -> SessionState {
-    let Ok((dialect, true)) = Dialect::Typed.best_for(plan) else { return session };
-    Doubts::here().at(PLACE).note(Doubt::DECIMAL_QUOTIENT, 1, "a quotient of integers has a fraction");
-    let other = engine::session(engine::config_of(dialect), session.runtime_env().clone()).state();
-    // Later rules stay: the one that rounds once, and those that the program has added.
-    let own = session.analyzer().rules.iter().skip(other.analyzer().rules.len());
-    let rules = other.analyzer().rules.iter().chain(own).cloned().collect();
-    SessionStateBuilder::new_from_existing(session).with_analyzer_rules(rules).build()
-}
-
 /// Returns a plan whose columns have the types of the result, as far as they are known without its parameters.
 pub(super) fn described(plan: LogicalPlan, session: SessionState) -> LogicalPlan {
-    let session = session_for(&plan, session);
     let analyzed = session.analyzer().execute_and_check(plan.clone(), session.config_options(), |_, _| ());
     analyzed.ok().filter(|analyzed| analyzed.schema() != plan.schema()).unwrap_or(plan)
 }

@@ -121,7 +121,6 @@ impl Worker {
             return Ok(());
         };
         let plan = plan.with_param_values(parameters).map_err(refused)?;
-        let session = planning::session_for(&plan, session);
         let operators = session.create_physical_plan(&plan).await.and_then(interruptible).map_err(refused)?;
         // The plan stays here, because the caller's stack may be too small to drop it.
         let head = Head { schema: operators.schema(), plan: Default::default(), as_of, opaque_tables };

@@ -31,9 +31,6 @@ fn the_names_of_partitions_are_columns() {
         let ask = |sql| rows::<String>(read(Tables::new(), "t", &files), sql);
         assert_eq!(ask("select concat_ws(' ', n, year, shop) from t order by year"), ["1 999 007", "0 2026 a/b", "2"]);
         assert_eq!(ask("select shop from t where year = 2026"), ["a/b"]);
-        // The batches of older releases are replayed without these columns.
-        let (older, _) = millpond_connector::rules::Rules::Second.apply(|| read(Tables::new(), "t", &files));
-        assert_eq!(rows::<i64>(older, "select * from t"), [0, 1, 2]);
     }
 }
 

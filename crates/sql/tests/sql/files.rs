@@ -109,68 +109,77 @@ fn clean_files_have_the_types_and_chunks_that_datafusion_gives_them() -> Result<
 }
 
 #[test]
-fn doubt_unparsed_column() {
-    use millpond_connector::doubt::{Doubt, Doubts, Edition};
-
-    let files = folder(&[("1.csv", "card,day\n7,03/04/2026\n")]);
-    let outcomes = [(1, "elsewhere"), (2, "elsewhere"), (2, "t:day")].map(|(number, place)| {
-        let allowed = vec![(Doubt::UNPARSED_COLUMN, place.into())];
-        let doubts = Doubts::new(Edition { number, allowed });
-        let read = doubts.run(|| Tables::new().csv("t", &files));
-        read.map(|_| doubts.raised()[0].is_allowed).map_err(|error| error.kind())
-    });
-    assert_eq!(outcomes, [Ok(false), Err(millpond::ErrorKind::Configuration), Ok(true)]);
+fn a_column_that_needs_a_setting_is_refused_if_the_query_reads_it() {
+    for name in ["1.csv", "shop=a/1.csv"] {
+        let files = folder(&[(
+            name,
+            "card,day
+7,03/04/2026
+",
+        )]);
+        assert_eq!(rows::<i64>(Tables::new().csv("t", &files), "select card from t"), [7]);
+        for sql in ["select * from t", "select card from t where day <> ''"] {
+            assert_contains(Tables::new().csv("t", &files).unwrap().dataframe(sql).unwrap_err(), "Set `date_order`");
+        }
+    }
 }
 
 #[test]
-fn doubt_float_column() {
-    use millpond_connector::doubt::{Doubts, Edition};
-
+fn fractions_are_decimals_unless_they_have_an_exponent() {
     let json = r#"[{"note":"a\",2.5e0,","price":2.50,"rate":1e-3},{"price":100,"rate":0.5}]"#;
-    let files = folder(&[("1.csv", "price,rate\n2.50,1e-3\n100,0.5\n"), ("1.json", json)]);
+    let files = folder(&[
+        (
+            "1.csv",
+            "price,rate
+2.50,1e-3
+100,0.5
+",
+        ),
+        ("1.json", json),
+    ]);
     let sql =
         "select concat(round(min(price) * cast('1.19' as decimal(3, 2)), 2), ' ', arrow_typeof(min(rate))) from t";
     for read in [Tables::csv, Tables::json] {
-        let outcomes =
-            [(1, Tables::new()), (2, Tables::new()), (1, Tables::new().decimals())].map(|(number, tables)| {
-                let doubts = Doubts::new(Edition { number, allowed: Vec::new() });
-                let tables = doubts.run(|| read(tables, "t", &files));
-                format!("{}, {} doubts", rows::<String>(tables, sql)[0], doubts.raised().len())
-            });
-        assert_eq!(outcomes, ["2.97 Float64, 1 doubts", "2.98 Float64, 0 doubts", "2.98 Float64, 0 doubts"]);
+        assert_eq!(rows::<String>(read(Tables::new(), "t", &files), sql), ["2.98 Float64"]);
     }
 }
 
 #[test]
-fn doubt_zoneless_column() {
-    use millpond_connector::doubt::{Doubts, Edition};
+fn a_decimal_comma_between_semicolons_needs_no_setting() {
+    let files = folder(&[(
+        "1.csv",
+        "item;price
+tea;19,90
+cake;2,50
+",
+    )]);
+    assert_eq!(rows::<String>(Tables::new().csv("t", &files), "select concat(sum(price)) from t"), ["22.40"]);
+}
 
-    let files =
-        folder(&[("1.csv", "sold,due\n2026-01-15T23:30:00Z,2026-01-15 23:30:00\n2026-01-15 10:00:00.5+01:00,\n")]);
+#[test]
+fn json_lines_are_read_beside_json() {
+    let files = folder(&[
+        ("1.json", r#"{"n":1}"#),
+        (
+            "2.jsonl",
+            "{\"n\":2}
+{\"n\":3}
+",
+        ),
+        ("3.NDJSON", r#"{"n":4}"#),
+    ]);
+    assert_eq!(rows::<i64>(Tables::new().json("t", &files), "select sum(n) from t"), [10]);
+}
+
+#[test]
+fn a_column_of_times_with_offsets_has_a_zone() {
+    let files = folder(&[(
+        "1.csv",
+        "sold,due
+2026-01-15T23:30:00Z,2026-01-15 23:30:00
+2026-01-15 10:00:00.5+01:00,
+",
+    )]);
     let sql = "select concat(max(date_part('day', sold at time zone 'Europe/Berlin')), ' ', max(due)) from t";
-    let outcomes = [1, 2].map(|number| {
-        let doubts = Doubts::new(Edition { number, allowed: Vec::new() });
-        let tables = doubts.run(|| Tables::new().csv("t", &files));
-        format!("{}, {} doubts", rows::<String>(tables, sql)[0], doubts.raised().len())
-    });
-    assert_eq!(outcomes, ["15 2026-01-15T23:30:00, 1 doubts", "16 2026-01-15T23:30:00, 0 doubts"]);
-}
-
-#[test]
-fn a_table_with_a_type_has_the_doubts_of_its_program() {
-    use millpond_connector::doubt::{Doubt, Doubts, Edition};
-
-    #[derive(serde::Serialize, serde::Deserialize)]
-    struct Price {
-        item: String,
-        price: f64,
-    }
-    let files = folder(&[("1.csv", "item\tprice\ntea\t1.250\n")]);
-    let [before, edition] = [1, 2].map(|number| {
-        let doubts = Doubts::new(Edition { number, allowed: Vec::new() });
-        let tables = doubts.run(|| Tables::new().csv_as::<Price>("t", &files, Csv::new())).unwrap();
-        let prices = tables.dataframe("select price from t").unwrap().to_rdd::<f64>(&BatchContext::new());
-        (prices.is_ok(), doubts.raised().iter().any(|raised| raised.doubt == Doubt::GUESSED_DECIMAL_MARK))
-    });
-    assert_eq!((before, edition.0), ((true, true), false));
+    assert_eq!(rows::<String>(Tables::new().csv("t", &files), sql), ["16 2026-01-15T23:30:00"]);
 }

@@ -1,16 +1,6 @@
 //! Queries that DataFusion alone would read or round otherwise than standard SQL.
 
-use millpond_connector::doubt::{Doubts, Edition};
-
 use crate::types::check;
-
-fn check_in_edition(cases: &str) {
-    let checked = Doubts::new(Edition { number: 2, ..Edition::default() }).run(|| {
-        check(cases);
-        Ok(())
-    });
-    checked.unwrap();
-}
 
 #[test]
 fn is_distinct_from_ends_before_and_and_or() {
@@ -57,8 +47,8 @@ fn date_bin_counts_the_days_of_a_zone() {
 }
 
 #[test]
-fn in_the_edition_a_share_of_whole_cents_is_rounded_once() {
-    check_in_edition(
+fn a_share_of_whole_cents_is_rounded_once() {
+    check(
         "ceil(refund * 0.07) => 0.0 280.0 7.0
             cast(refund * 0.29 as bigint) => 0 1160 29
             round(refund / 2 * 0.29) => 0.0 15.0 580.0
@@ -84,17 +74,17 @@ fn a_cast_to_a_decimal_takes_the_digits_as_they_are_written() {
         select try_cast(t as decimal(10, 2)) d from (values (''), ('-'), (' .'), ('.5'), ('1e3'), ('ten')) v(t) => - - - - 0.50 1000.00
         cast(substr(shop, 2) as decimal(10, 2)) => ! Cannot cast",
     );
-    check_in_edition(
+    check(
         "max(round(cast(tip as decimal(12, 0)) / 3 * 1000000, 2)) => 333333.33
         max(round(100 / cast(tip * 365 as decimal(12, 2)) * 1000000, 2)) => 273972.60",
     );
 }
 
 #[test]
-fn in_the_edition_local_times_count_the_hours_of_their_clocks() {
+fn local_times_count_the_hours_of_their_clocks() {
     let berlin = |time| format!("(timestamptz '2026-{time}:00Z' at time zone 'Europe/Berlin')");
     let [spring, eve, autumn] = ["03-29 01:30", "03-28 22:30", "10-25 00:30"].map(berlin);
-    check_in_edition(&format!(
+    check(&format!(
         "select cast({spring} - interval '3 hours' as date) => 2026-03-29
         select cast(interval '9 hours' + date_trunc('day', {autumn}) as timestamp) => 2026-10-25T09:00:00
         select {autumn} - interval '5 minutes' < {autumn} => true
@@ -103,11 +93,11 @@ fn in_the_edition_local_times_count_the_hours_of_their_clocks() {
 }
 
 #[test]
-fn in_the_edition_a_local_time_meets_timestamps_dates_and_texts_on_the_clocks() {
+fn a_local_time_meets_timestamps_dates_and_texts_on_the_clocks() {
     let local = |time, zone| format!("(timestamptz '2026-{time}:00Z' at time zone '{zone}')");
     let [spring, autumn, noon] = ["03-29 01:10", "10-25 00:30", "10-25 11:00"].map(|time| local(time, "Europe/Berlin"));
     let without_midnight = local("09-06 15:00", "America/Santiago");
-    check_in_edition(&format!(
+    check(&format!(
         "select extract(epoch from {noon} - {noon}::date::timestamp) / 3600 => 12.0
         select extract(epoch from {noon} - {noon}::date) / 3600 => 12.0
         select {autumn} = {autumn}::timestamp => true
@@ -213,8 +203,8 @@ fn a_time_of_day_moves_past_midnight() {
 }
 
 #[test]
-fn in_the_edition_averages_of_narrow_decimals_keep_their_places() {
-    check_in_edition(
+fn averages_of_narrow_decimals_keep_their_places() {
+    check(
         "select cast(median(cast(cents / 10000.0 as decimal(12, 2))) as double) from batch where cents < 1300 => 0.115
         cast(round(avg(cast(refund as decimal(12, 2))) * 3000000) as bigint) => 4100000000",
     );

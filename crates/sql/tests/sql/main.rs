@@ -8,7 +8,6 @@ mod chaos;
 mod cluster;
 mod data_sets;
 mod directories;
-mod editions;
 mod files;
 mod generated;
 mod grammar;

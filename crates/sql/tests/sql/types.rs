@@ -6,8 +6,6 @@ use std::time::{Duration, SystemTime};
 use chrono::{DateTime, FixedOffset, NaiveDate, NaiveDateTime, NaiveTime, TimeDelta, Utc};
 use millpond::prelude::*;
 use millpond::source::{Queue, QueueSource};
-use millpond_connector::doubt::{Doubt, Doubts, Edition};
-use millpond_connector::rules::Rules;
 use millpond_sql::{Sql, Tables, ToRdd};
 use millpond_testkit::{Collection, TestPond};
 use rust_decimal::Decimal;
@@ -341,74 +339,40 @@ fn nulls_and_duplicates_count() {
 
 #[test]
 fn unsigned_numbers_compute_like_other_integers() {
-    let always = "count(distinct cents / 1000 * 1000) => 1
+    check(
+        "count(distinct cents / 1000 * 1000) => 1
         sum(cents) - sum(refund) => -500
         min(-cents) => -1300
         cast(cents / 1000 as bigint) => 1 1 1
-        select 18446744073709551615 % 16 => 15";
-    let (_, raised) = Doubts::default().watch(|| {
-        check(always);
-        Ok(())
-    });
-    assert!(raised.is_empty(), "{raised:?}");
-    let in_edition = Doubts::new(Edition { number: 2, ..Edition::default() }).run(|| {
-        check(always);
-        check(
-            "(cents - refund) / 1000 => -2 1 1
-            (row_number() over (order by cents) - 1) / 2 => 0 0 1
-            sum(case when shop = 'a' then cents else 0 end) / 1000 => 2
-            select c / 1000 from (select cents c from batch union all select -1) => 0 1 1 1
-            cents * 9223372036854775807 => ! overflow",
-        );
-        Ok(())
-    });
-    in_edition.unwrap();
+        select 18446744073709551615 % 16 => 15
+        (cents - refund) / 1000 => -2 1 1
+        (row_number() over (order by cents) - 1) / 2 => 0 0 1
+        sum(case when shop = 'a' then cents else 0 end) / 1000 => 2
+        select c / 1000 from (select cents c from batch union all select -1) => 0 1 1 1
+        cents * 9223372036854775807 => ! overflow",
+    );
 }
 
-/// Checks the output of one batch, and returns the doubts.
-fn in_pipeline(edition: u32, sql: &'static str, expected: &str) -> Vec<Doubt> {
+fn in_pipeline(sql: &'static str, expected: &str) {
     let queue = Queue::new();
     queue.push(sales());
-    let pipeline = move |graph: &Graph<'_>| {
+    let mut pond = TestPond::new(move |graph| {
         let sales = graph.source("sales", QueueSource::one_at_a_time(&queue).replayable());
         sales.sql::<String>(sql)?.sink("out", Collection::new().sink());
         Ok(())
-    };
-    let mut pond = TestPond::with(pipeline, move |builder| builder.edition(edition));
-    assert_eq!(pond.tick().new_output("out"), vec![expected.to_owned()]);
-    pond.doubts().iter().map(|raised| raised.doubt).collect()
-}
-
-#[test]
-fn doubt_decimal_quotient() {
-    let sql = "select concat(cents / 1000) from batch limit 1";
-    assert_eq!(in_pipeline(1, sql, "1.1000"), [Doubt::DECIMAL_QUOTIENT]);
-    assert_eq!(in_pipeline(2, sql, "1"), []);
-}
-
-#[test]
-fn doubt_cut_time() {
-    let computed = "select terms.signed + interval '1 day' from batch limit 1";
-    assert_eq!(in_pipeline(1, computed, "2026-03-02T02:30:00.123456Z"), [Doubt::CUT_TIME]);
-    let run = |builder: millpond::batch::BatchBuilder| {
-        builder.edition(2).open()?.parallelize(sales(), 1).sql::<String>(computed)?.collect()
-    };
-    assert_contains(run(BatchContext::builder()).unwrap_err(), "allow(Doubt::CUT_TIME, \"sql\")");
-    assert_eq!(run(BatchContext::builder().allow(Doubt::CUT_TIME, "sql")).unwrap(), ["2026-03-02T02:30:00.123456Z"]);
-    let passed = "select terms.signed from batch limit 1";
-    assert_eq!(in_pipeline(2, passed, "2026-03-01T08:00:00.123456789+05:30"), []);
-}
-
-#[test]
-fn older_rules_keep_their_results() {
-    Rules::Second.apply(|| {
-        check(
-            "max(price) => 9.50
-            min(round(cast(price as decimal(20, 2)) * 1.19, 2)) => 2.97
-            count(distinct cents / 1000 * 1000) => 3
-            select shop from batch except all select 'a' => b",
-        )
     });
+    assert_eq!(pond.tick().new_output("out"), vec![expected.to_owned()]);
+}
+
+#[test]
+fn an_unsigned_number_divides_as_an_integer_in_a_pipeline() {
+    in_pipeline("select concat(cents / 1000) from batch limit 1", "1");
+}
+
+#[test]
+fn a_computed_time_has_microseconds_and_one_that_is_passed_on_keeps_its_digits() {
+    in_pipeline("select terms.signed + interval '1 day' from batch limit 1", "2026-03-02T02:30:00.123456Z");
+    in_pipeline("select terms.signed from batch limit 1", "2026-03-01T08:00:00.123456789+05:30");
 }
 
 #[test]
@@ -432,13 +396,6 @@ fn files_of_a_type_have_its_sql_types() {
     let frame =
         Tables::new().json_as::<Sale>("sales", &file).unwrap().dataframe("select max(price) from sales").unwrap();
     assert_eq!(frame.to_rdd::<String>(&BatchContext::new()).unwrap().collect().unwrap(), ["100.00"]);
-}
-
-#[test]
-fn a_planned_query_follows_the_rules_of_each_run() {
-    let rdd = BatchContext::new().parallelize(sales(), 1);
-    let planned_by_older_rules = Rules::Second.apply(|| rdd.sql::<String>("select max(price) from batch")).0.unwrap();
-    assert_eq!(planned_by_older_rules.collect().unwrap(), ["100.00"]);
 }
 
 #[test]

@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicI64, Ordering};
 
 use millpond::source::{RowEdit, TableChange, TableEdit};
-use millpond::{BoxError, Doubt, StateBackend};
+use millpond::{BoxError, StateBackend};
 use millpond_sql::Views;
 use millpond_sql::datafusion::arrow::array::{ArrayRef, Int64Array, RecordBatch};
 use millpond_testkit::{Collection, TestPond, json};
@@ -161,14 +161,14 @@ fn a_row_that_went_to_the_dead_letters_can_be_deleted() {
 }
 
 #[test]
-fn a_late_record_changes_no_closed_window_and_is_a_doubt() {
+fn a_late_record_changes_no_closed_window_and_is_counted() {
     let mut program = program(&[
         "select window_end, count(*) from tumble(table e, descriptor(ts), interval '10 seconds') group by 1",
     ]);
     program.feed("e", &[event(100, "x"), event(109, "x"), event(110, "x")]).expect(&[""]);
     program.feed("e", &[event(113, "x")]).expect(&["110 2"]);
     program.feed("e", &[event(105, "x"), event(123, "x")]).expect(&["110 2, 120 2"]);
-    assert!(program.pond.doubts().iter().any(|raised| raised.doubt == Doubt::LATE_RECORDS));
+    assert!(program.pond.running().unwrap().prometheus().contains("\"late_records\""));
 }
 
 /// `MILLPOND_SQL_PARTNERS` sets their number, in steps of 10,000.
@@ -217,7 +217,7 @@ fn a_row_that_leaves_without_having_entered_stops_the_pipeline() {
 }
 
 #[test]
-fn a_sum_of_running_totals_is_a_doubt() {
+fn a_sum_of_running_totals_is_refused() {
     let mut pond = TestPond::new(|graph| {
         let totals = fed(graph, "s").fold_state("totals", 0_i64, |total, _| total + 1);
         let orders = totals.map(|(card, cents)| Order { card: card.to_string(), cents });
@@ -225,8 +225,7 @@ fn a_sum_of_running_totals_is_a_doubt() {
         view.weighted()?.sink("out", Collection::new().sink());
         Ok(())
     });
-    assert!(pond.tick().doubts().iter().any(|raised| raised.doubt == Doubt::REPLACED_RESULTS));
-    assert_contains(pond.restart_with(|builder| builder.edition(2)).unwrap_err(), "replaced_results");
+    assert_contains(pond.start().unwrap_err(), "as_events");
 }
 
 /// A row of a generation, whose key is `a`. Without a row, all earlier generations leave.

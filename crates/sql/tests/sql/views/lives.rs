@@ -1,4 +1,4 @@
-//! Views that are started, edited, renamed and removed, in both editions.
+//! Views that are started, edited, renamed and removed.
 
 use std::cell::Cell;
 use std::rc::Rc;
@@ -6,7 +6,7 @@ use std::rc::Rc;
 use millpond::event::Watermarks;
 use millpond::prelude::*;
 use millpond::source::{Queue, QueueSource};
-use millpond::{Builder, Doubt, ErrorKind, Result};
+use millpond::{Builder, ErrorKind, Result};
 use millpond_sql::Views;
 use millpond_testkit::{Collection, TestPond, compare_schedules, json};
 
@@ -19,8 +19,8 @@ const JOINED: &str =
     "select t.c as card, sum(t.a * u.a) as cents from t join u on t.c = u.c and t.b = u.b group by t.c";
 const WINDOWS: &str = "select c, count(*) from tumble(e, ts, interval '10 seconds') group by c, window_end";
 
-fn in_edition(edition: u32) -> impl Fn(Builder) -> Builder {
-    move |builder| builder.edition(edition).checkpoint_interval(minutes(600))
+fn settings(builder: Builder) -> Builder {
+    builder.checkpoint_interval(minutes(600))
 }
 
 /// Stops the program, and starts it with other views.
@@ -40,23 +40,20 @@ fn served(pond: &mut millpond_testkit::TestPond, view: &str, card: &str) -> Opti
 
 #[test]
 fn a_view_is_served_mirrored_and_read_by_another_and_is_silent_without_changes() {
-    for edition in [1, 2] {
-        let best = view("best", Orders, "select card, cents from sums order by cents desc limit 1");
-        let total = view("total", Weighted, "select sum(cents) from sums");
-        let mut program = Program::new(&[view("sums", Orders, SUMS), best, total], in_edition(edition));
-        program.feed("t", &[put(1, "x", 1), put(2, "x", 5), put(3, "y", 3)]).expect(&["x 6, y 3", "x 6", "9"]);
-        program.feed("t", &[(2, None)]).expect(&["x 1, y 3", "y 3", "4"]);
-        let [x, y] = [("x", 6), ("y", 3)].map(|order| orders(&[order]).pop());
-        assert_eq!(program.pond.output("best-copy"), [("x", &x), ("x", &None), ("y", &y)]);
+    let best = view("best", Orders, "select card, cents from sums order by cents desc limit 1");
+    let total = view("total", Weighted, "select sum(cents) from sums");
+    let mut program = Program::new(&[view("sums", Orders, SUMS), best, total], settings);
+    program.feed("t", &[put(1, "x", 1), put(2, "x", 5), put(3, "y", 3)]).expect(&["x 6, y 3", "x 6", "9"]);
+    program.feed("t", &[(2, None)]).expect(&["x 1, y 3", "y 3", "4"]);
+    let [x, y] = [("x", 6), ("y", 3)].map(|order| orders(&[order]).pop());
+    assert_eq!(program.pond.output("best-copy"), [("x", &x), ("x", &None), ("y", &y)]);
 
-        let sinks = ["sums-copy", "best-copy", "total-out"];
-        let before = sinks.map(|sink| program.pond.output(sink).values);
-        program.pond.tick().crash().clock().advance(minutes(24 * 60));
-        program.feed("t", &[(1, None), put(4, "x", 1)]).pond.tick().tick();
-        assert_eq!(sinks.map(|sink| program.pond.output(sink).values), before);
-        assert_eq!(["x", "y"].map(|card| served(&mut program.pond, "best", card)), [None, y]);
-        assert_eq!(program.pond.doubts(), []);
-    }
+    let sinks = ["sums-copy", "best-copy", "total-out"];
+    let before = sinks.map(|sink| program.pond.output(sink).values);
+    program.pond.tick().crash().clock().advance(minutes(24 * 60));
+    program.feed("t", &[(1, None), put(4, "x", 1)]).pond.tick().tick();
+    assert_eq!(sinks.map(|sink| program.pond.output(sink).values), before);
+    assert_eq!(["x", "y"].map(|card| served(&mut program.pond, "best", card)), [None, y]);
 }
 
 #[test]
@@ -68,7 +65,6 @@ fn a_backlog_has_the_results_of_a_live_run() {
     }
     let edits = [("t", put(1, "x", 2)), ("u", put(1, "x", 3)), ("t", put(2, "y", 4)), ("u", put(1, "y", 5))];
     let input = edits.into_iter().chain([100, 111, 109, 125].map(|second| ("e", event(second, "x"))));
-    let settings = |builder: Builder| in_edition(2)(builder).allow(Doubt::LATE_RECORDS, "v");
     let results = compare_schedules(pipeline, settings, input.map(|(source, edit)| (source, json(edit)))).unwrap();
     assert_eq!(results["joined-copy"], [("y", orders(&[("y", 20)]).pop())]);
     assert_eq!(results["windows"], [("x 2", 1), ("x 1", 1)]);
@@ -86,7 +82,7 @@ fn late_records_can_be_split_off_before_a_view() {
         counts.stream()?.sink("out", Collection::new().sink());
         Ok(())
     }
-    let mut pond = TestPond::with(pipeline, in_edition(2));
+    let mut pond = TestPond::with(pipeline, settings);
     let batches = [[100, 112], [105, 113], [119, 125]].map(|batch| batch.map(|second| json(event(second, "x"))));
     assert_eq!(pond.input("e", batches).run("out"), [vec![("x", 1)], vec![], vec![("x", 3)]]);
     assert_eq!(pond.output("late"), [105_000]);
@@ -100,11 +96,8 @@ fn step(program: &mut Program, number: i64) -> &mut Program {
 
 /// Calls `check` with a program that has had one `step`, and was stopped or has crashed.
 fn after_each_end(form: Form, sql: &str, check: impl Fn(&mut Program, bool)) {
-    for (edition, has_crashed) in [(1, false), (2, false), (2, true)] {
-        let has_windows = sql.contains("tumble");
-        let mut program = Program::new(&[view("v", form, sql)], move |builder| {
-            in_edition(edition)(if has_windows { builder.allow(Doubt::LATE_RECORDS, "v") } else { builder })
-        });
+    for has_crashed in [false, true] {
+        let mut program = Program::new(&[view("v", form, sql)], settings);
         step(&mut program, 1).pond.tick();
         if !has_crashed {
             program.pond.stop_gracefully().unwrap();
@@ -243,27 +236,19 @@ fn a_migration_of_an_input_needs_a_new_name() {
 
 #[test]
 fn a_view_is_renamed_replaced_and_removed() {
-    for edition in [1, 2] {
-        let sql = "select s.c as card, sum(t.a) as cents from s join t using (c) group by s.c";
-        let mut program = Program::new(&[view("v", Orders, sql)], in_edition(edition));
-        step(&mut program, 1).expect(&["x 1"]);
-        let renamed = [view("renamed_v", Orders, sql)];
-        assert_contains(deploy(&mut program, &renamed, in_edition(1)).unwrap_err(), "operator `v` keeps");
-        deploy(&mut program, &renamed, move |builder| in_edition(edition)(builder).renamed("v", "renamed_v")).unwrap();
-        step(&mut program, 2).expect(&["x 6"]);
-        program.pond.crash().tick();
-        deploy(&mut program, &[view("x", Orders, JOINED)], move |builder| {
-            in_edition(edition)(builder).removed("renamed_v")
-        })
-        .unwrap();
-        program.expect(&["x 9"]);
-        // A name is free again after its removal.
-        deploy(&mut program, &[view("renamed_v", Orders, SUMS)], move |builder| {
-            in_edition(edition)(builder).removed("x")
-        })
-        .unwrap();
-        assert_eq!(served(program.pond.tick(), "renamed_v", "x"), orders(&[("x", 3)]).pop());
-    }
+    let sql = "select s.c as card, sum(t.a) as cents from s join t using (c) group by s.c";
+    let mut program = Program::new(&[view("v", Orders, sql)], settings);
+    step(&mut program, 1).expect(&["x 1"]);
+    let renamed = [view("renamed_v", Orders, sql)];
+    assert_contains(deploy(&mut program, &renamed, settings).unwrap_err(), "operator `v` keeps");
+    deploy(&mut program, &renamed, |builder| settings(builder).renamed("v", "renamed_v")).unwrap();
+    step(&mut program, 2).expect(&["x 6"]);
+    program.pond.crash().tick();
+    deploy(&mut program, &[view("x", Orders, JOINED)], |builder| settings(builder).removed("renamed_v")).unwrap();
+    program.expect(&["x 9"]);
+    // A name is free again after its removal.
+    deploy(&mut program, &[view("renamed_v", Orders, SUMS)], |builder| settings(builder).removed("x")).unwrap();
+    assert_eq!(served(program.pond.tick(), "renamed_v", "x"), orders(&[("x", 3)]).pop());
 }
 
 #[test]
@@ -279,8 +264,8 @@ fn a_new_view_gets_all_rows_of_tables_and_the_new_records_of_streams() {
             view("records", TableIfKeyed, "select count(*) from s"),
             view("mixed", Weighted, "select t.a, s.a as other from t left join s using (a)"),
         ]);
-        assert_contains(program.pond.restart_with(in_edition(2)).unwrap_err(), "incomplete_table at `records`");
-        program.pond.restart_with(|builder| in_edition(2)(builder).allow(Doubt::INCOMPLETE_TABLE, "records")).unwrap();
+        assert_contains(program.pond.restart_with(settings).unwrap_err(), "`records`");
+        program.pond.restart_with(|builder| settings(builder).accept_changed_program()).unwrap();
         if crashes {
             program.pond.crash_after_each_batch();
         }

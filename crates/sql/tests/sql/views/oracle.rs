@@ -99,7 +99,7 @@ pub(super) fn on_each_batch(queries: &[Definition], batches: &[Batch]) -> Vec<Re
             }
             Ok(())
         },
-        |builder| builder.edition(2),
+        |builder| builder,
     );
     let mut results = vec![Results::new(); queries.len()];
     for batch in batches {
