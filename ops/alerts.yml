@@ -29,22 +29,18 @@ groups:
         annotations:
           summary: "{{ $labels.application }}: records of {{ $labels.source }} were gone before they were read"
           description: "Retention deleted them, or a topic was deleted. Raise the retention, and see the log for the offsets."
-      - alert: MillpondFileIncident
+      - alert: MillpondIncident
+        # A series begins with its first incident, which is no increase. The kinds that are left out lose nothing unexpected.
         expr: |
-          increase(millpond_file_incidents_total[10m]) > 0
-            or (millpond_file_incidents_total > 0 and ignoring (source) time() - millpond_start_time_seconds < 600)
-            or (millpond_file_incidents_total > 0 unless millpond_file_incidents_total offset 10m)
-        labels: { severity: page }
-        annotations:
-          summary: "{{ $labels.application }}: records of a file of {{ $labels.source }} may be lost or doubled"
-          description: "The console and the log name the file and the reason. The other files are read."
-      - alert: MillpondDoubt
-        # A doubt about a setting counts only once, so this lasts until the program is corrected or restarted.
-        expr: millpond_doubts_total > 0
+          (
+            increase(millpond_incidents_total[10m]) > 0
+              or (millpond_incidents_total > 0 and ignoring (kind, place) time() - millpond_start_time_seconds < 600)
+              or (millpond_incidents_total > 0 unless millpond_incidents_total offset 10m)
+          ) and millpond_incidents_total{kind=~"late_.*|file_incident|unknown_position|possible_compaction|wrong_clock|unnoted_log_end"}
         labels: { severity: ticket }
         annotations:
-          summary: "{{ $labels.application }}: results are in doubt, because of {{ $labels.doubt }} at {{ $labels.place }}"
-          description: "The console and the log have the remedy. If the behaviour is intended, allow the doubt in the program."
+          summary: "{{ $labels.application }} has had the incident {{ $labels.kind }} at {{ $labels.place }}"
+          description: "Records may be missing or doubled. The console and the log say what has happened."
       - alert: MillpondDiskFillsUp
         # The second half: a trend of a few minutes, such as right after a start, predicts nothing.
         expr: predict_linear(millpond_disk_free_bytes[1h], 4 * 3600) < 0 and millpond_disk_free_bytes offset 30m

@@ -102,27 +102,18 @@ tests:
   - name: an incident counts while running, at a restart, and after a slow first start
     interval: 1m
     input_series:
-      - { series: 'millpond_file_incidents_total{application="running",source="s"}', values: "0x19 1x20" }
-      - { series: 'millpond_file_incidents_total{application="restarted",source="s"}', values: "1x40" }
+      - { series: 'millpond_incidents_total{application="running",kind="file_incident",place="s"}', values: "0x19 1x20" }
+      - { series: 'millpond_incidents_total{application="restarted",kind="file_incident",place="s"}', values: "1x40" }
       - { series: 'millpond_lost_records_total{application="restarted",source="s"}', values: "1x40" }
       - { series: 'millpond_start_time_seconds{application="restarted"}', values: "0x19 1200x20" }
-      - { series: 'millpond_file_incidents_total{application="slow",source="s"}', values: "_x20 1x20" }
+      - { series: 'millpond_incidents_total{application="slow",kind="file_incident",place="s"}', values: "_x20 1x20" }
+      - { series: 'millpond_incidents_total{application="slow",kind="unmatched_records",place="t"}', values: "0+1x40" }
     promql_expr_test:
-      - { expr: 'ALERTS{alertname="MillpondFileIncident"}', eval_time: 19m }
-      - expr: 'count(ALERTS{alertname=~"MillpondFileIncident|MillpondLostRecords",alertstate="firing"})'
+      - { expr: 'ALERTS{alertname="MillpondIncident"}', eval_time: 19m }
+      - expr: 'count(ALERTS{alertname=~"MillpondIncident|MillpondLostRecords",alertstate="firing"})'
         eval_time: 21m
         exp_samples: [{ value: 4 }]
-      - { expr: 'ALERTS{alertname="MillpondFileIncident"}', eval_time: 35m }
-  - name: a single doubt keeps firing, unless it is allowed
-    interval: 1m
-    input_series:
-      - { series: 'millpond_doubts_total{application="a",doubt="time_unit",place="t"}', values: "_x5 1x60" }
-      - { series: 'millpond_allowed_doubts_total{application="a",doubt="late_records",place="w"}', values: "1+1x65" }
-    promql_expr_test:
-      - { expr: 'ALERTS{alertname="MillpondDoubt"}', eval_time: 3m }
-      - expr: 'count(ALERTS{alertname="MillpondDoubt",alertstate="firing"})'
-        eval_time: 60m
-        exp_samples: [{ value: 1 }]
+      - { expr: 'ALERTS{alertname="MillpondIncident"}', eval_time: 35m }
   - name: errors of a source last, or pass
     interval: 1m
     input_series:

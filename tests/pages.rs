@@ -6,9 +6,6 @@ struct Tutorial;
 #[doc = include_str!("../docs/guide.md")]
 struct Guide;
 
-#[doc = include_str!("../docs/doubts.md")]
-struct Doubts;
-
 #[doc = include_str!("../docs/cluster.md")]
 struct Clusters;
 

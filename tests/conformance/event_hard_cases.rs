@@ -293,7 +293,7 @@ fn et9_if_the_clock_is_slow_the_watermark_stands_and_a_warning_says_why() {
     assert_eq!(pond.output("out"), [(0_u64, 0_u64); 0]);
     let warnings = warnings.of("et9: ");
     assert_eq!(warnings.len(), 2, "for the first record and the tenth: {warnings:?}");
-    assert_eq!(pond.doubts()[0].count, 30);
+    assert_eq!(millpond_test_support::incidents(&pond.running().unwrap().prometheus(), "wrong_clock").into_values().sum::<u64>(), 30);
     assert!(warnings[0].contains("so far ahead of their batch that they do not advance the watermark"), "{warnings:?}");
 }
 
@@ -380,7 +380,7 @@ fn the_id_of_a_late_record_decides_whether_it_is_a_duplicate() {
 fn a_late_record_that_is_dropped_is_counted_and_makes_no_other_a_duplicate() {
     let mut pond = deduplicating(false);
     assert_eq!(pond.output("out"), ['a', 'b', 'c']);
-    assert_eq!(pond.doubts().iter().filter(|one| one.place == "once").map(|one| one.count).sum::<u64>(), 2);
+    assert_eq!(millpond_test_support::incidents(&pond.running().unwrap().prometheus(), "late_records")["once"], 2);
 }
 
 #[test]

@@ -76,7 +76,7 @@ fn inner_joins_count_the_records_without_a_partner() {
     pond.feed("orders", [(1, 10), (2, 20), (2, 21)].map(json)).feed("payments", [(1, 5), (3, 5)].map(json)).tick();
     assert_eq!(pond.output("out"), [(1, (10, 5))]);
     assert_eq!(pond.output("by-table"), [(1, (10, 5))]);
-    let counted = std::collections::BTreeMap::from_iter(pond.doubts().into_iter().map(|one| (one.place, one.count)));
+    let counted = millpond_test_support::incidents(&pond.running().unwrap().prometheus(), "unmatched_records");
     assert_eq!(counted, [("orders.join(payments)".into(), 3), ("paid".into(), 2)].into());
 }
 

@@ -18,7 +18,7 @@ fn no_layer_of_the_engine_imports_a_higher_one() {
 
 #[test]
 fn the_folders_of_the_values_have_no_cycle() {
-    let from_the_top = ["cells", "json", "recorded", "codec", "datum", "walk", "doubt"];
+    let from_the_top = ["cells", "json", "recorded", "codec", "datum", "walk"];
     for (depth, layer) in from_the_top.iter().enumerate() {
         let sources = files(&root().join("crates/values/src").join(layer), "rs");
         for path in sources.iter().filter(|path| !path.ends_with("tests.rs")) {

@@ -6,7 +6,6 @@ use std::sync::mpsc::{Receiver, Sender, channel};
 use std::thread;
 use std::time::Duration;
 
-use millpond::Doubt;
 use millpond::receivers::HttpSource;
 use millpond::source::DataLoss;
 use millpond_chaos::{LIMIT, wait_until};
@@ -168,6 +167,6 @@ fn a_reconnection_without_an_id_is_counted() {
     let copy = Copy::new();
     let running = copy.start(scripted(&[ok("text/plain", "1\n"), ok("text/plain", "3\n")]).0.utf8());
     copy.wait_for(&["1", "3"]);
-    assert!(running.doubts().iter().any(|counted| counted.doubt == Doubt::UNKNOWN_POSITION));
+    assert!(running.prometheus().contains("unknown_position"));
     copy.finish(running, &["1", "3"]);
 }

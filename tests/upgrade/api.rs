@@ -21,10 +21,10 @@ pub(crate) fn as_events<T: Send + 'static>(stream: DStream<'_, T>) -> DStream<'_
     stream.as_events()
 }
 
-/// For a learner that keeps its results. They have depended on the edition.
+/// For a learner that needs a modifier to keep the results that it had without the edition.
 macro_rules! unless_edition {
     ($learner:expr, $modifier:ident) => {
-        $learner
+        if millpond_upgrade::has_edition() { $learner } else { $learner.$modifier() }
     };
 }
 pub(crate) use unless_edition;

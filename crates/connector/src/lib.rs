@@ -20,6 +20,8 @@ pub mod files;
 mod formats_tests;
 #[doc(hidden)]
 pub mod http;
+#[doc(hidden)]
+pub mod incidents;
 pub mod inspect;
 #[cfg(test)]
 mod json_tests;
@@ -39,12 +41,11 @@ pub use backoff::Backoff;
 #[doc(hidden)]
 pub use blocking::block_on;
 pub use datum::Datum;
-pub use doubt::Doubt;
 pub use error::{BoxError, Error, ErrorKind, Result};
 #[doc(hidden)]
 pub use legacy::{Inherited, Legacy};
 #[doc(inline)]
-pub use millpond_values::{codec, datum, doubt, error, json, rules};
+pub use millpond_values::{codec, datum, error, json};
 #[doc(hidden)]
 pub use millpond_values::{guard, printable, recorded, remedy, texts, walk};
 pub use needs::{Need, Needs};

@@ -11,7 +11,7 @@ use serde::Serialize;
 use crate::access::Access;
 use crate::http::{Request, Response};
 use crate::page;
-use crate::status::{NotableKey, PassedOverFiles, Phase, ShownDoubt, Status};
+use crate::status::{NotableKey, PassedOverFiles, Phase, ShownIncident, Status};
 use crate::summary::Summary;
 use crate::verdict::Verdict;
 use crate::words::duration;
@@ -31,8 +31,8 @@ pub trait Application: Send + Sync + 'static {
         Vec::new()
     }
 
-    /// Returns the doubts since the start. Called with [`status`](Application::status). Default: none.
-    fn doubts(&self) -> Vec<ShownDoubt> {
+    /// Returns the incidents since the start. Called with [`status`](Application::status). Default: none.
+    fn incidents(&self) -> Vec<ShownIncident> {
         Vec::new()
     }
 
@@ -164,7 +164,7 @@ struct Shown {
     summary: Summary,
     passed_over: Vec<PassedOverFiles>,
     notable_keys: Vec<NotableKey>,
-    doubts: Vec<ShownDoubt>,
+    incidents: Vec<ShownIncident>,
 }
 
 impl Console {
@@ -296,13 +296,13 @@ impl Console {
         let json = match &self.subject {
             Subject::Application(application) => {
                 let status = application.status();
-                let (summary, doubts) = (Summary::of(&status), application.doubts());
+                let summary = Summary::of(&status);
                 serde_json::to_string(&Shown {
                     summary: Summary {
-                        verdict: summary.verdict.with_lead(application.lead_ms()).with_doubts(&doubts),
+                        verdict: summary.verdict.with_lead(application.lead_ms()),
                         ..summary
                     },
-                    doubts,
+                    incidents: application.incidents(),
                     status,
                     passed_over: application.passed_over(),
                     notable_keys: application.notable_keys(),

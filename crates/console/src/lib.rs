@@ -24,7 +24,7 @@ pub use http::{Request, Response};
 pub use server::Server;
 pub use status::{
     Batch, Busy, Checkpoint, Cursors, EventTime, Memory, NotableKey, Partition, PassedOverFiles, Phase, Problem,
-    ProblemKind, Role, ShownDoubt, Stage, Start, StateOfOperator, Status, Wait,
+    ProblemKind, Role, ShownIncident, Stage, Start, StateOfOperator, Status, Wait,
 };
 pub use summary::{CrashCost, Delays, Slowest, StageFigures, Summary};
 pub use verdict::{Level, Verdict};

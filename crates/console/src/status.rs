@@ -288,10 +288,10 @@ pub enum ProblemKind {
     Lost,
 }
 
-/// A guess, a drop or a lossy conversion, with its count since the start.
+/// An incident, such as late records, with its count since the start.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
-pub struct ShownDoubt {
+pub struct ShownIncident {
     /// Its stable name.
     pub name: String,
     /// The source, operator or sink.
@@ -300,10 +300,8 @@ pub struct ShownDoubt {
     pub count: u64,
     /// What happened the first time.
     pub detail: String,
-    /// The ways out.
+    /// The way out.
     pub remedy: String,
-    /// The program allows it, so it does not affect the verdict.
-    pub is_allowed: bool,
 }
 
 /// A start of the process, or a recovery inside it.

@@ -5,7 +5,7 @@
 
 use serde::{Deserialize, Serialize};
 
-use crate::status::{Phase, ProblemKind, Role, ShownDoubt, Status};
+use crate::status::{Phase, ProblemKind, Role, Status};
 use crate::summary::Summary;
 use crate::words::{count, duration};
 
@@ -37,18 +37,6 @@ pub struct Verdict {
 }
 
 impl Verdict {
-    /// Adds the doubts that the program has not allowed. They come first if nothing else is wrong.
-    #[doc(hidden)]
-    pub fn with_doubts(self, doubts: &[ShownDoubt]) -> Verdict {
-        let mut open = doubts.iter().filter(|doubt| !doubt.is_allowed);
-        let Some(ShownDoubt { name, place, .. }) = open.next() else { return self };
-        let more = match open.count() {
-            0 => String::new(),
-            more => format!(", and {more} more"),
-        };
-        self.with_warning("results in doubt", &format!("Results are in doubt: {name} at `{place}`{more}."))
-    }
-
     pub(crate) fn with_lead(self, lead_ms: Option<u64>) -> Verdict {
         let Some(lead) = lead_ms.map(duration) else { return self };
         self.with_warning(

@@ -44,7 +44,6 @@ fn main() -> Result<(), Box<dyn std::error::Error>> {
     let (ahead, computed) = mpsc::sync_channel(AHEAD);
     let computed = Mutex::new(computed);
     let (context, pusher) = StreamingContext::builder("delta-speed")
-        .edition(2)
         .directory(place.join("pond"))
         .batch_interval(Duration::from_millis(100))
         .graceful_stop_timeout(minutes(10))

@@ -41,7 +41,6 @@ fn main() -> Result<(), Box<dyn std::error::Error>> {
         .for_each(|second| queue.push((0..50).map(|n| format!("user-{}", (second * 7 + n * n) % 1000)).collect()));
 
     let context = StreamingContext::builder("enrich-clicks")
-        .edition(2)
         .directory(place.path().join("clicks.pond"))
         .batch_interval(seconds(1))
         .open(|graph| {

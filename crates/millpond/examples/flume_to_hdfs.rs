@@ -27,7 +27,6 @@ struct Options {
 fn main() -> millpond::Result<()> {
     let Options { listen, output, directory } = Options::parse();
     StreamingContext::builder("flume-to-hdfs")
-        .edition(2)
         .directory(directory)
         .open(|graph| {
             graph

@@ -37,7 +37,6 @@ fn main() -> millpond::Result<()> {
     let posts =
         authorization.into_iter().fold(HttpSource::get(stream), |posts, value| posts.header("authorization", value));
     StreamingContext::builder("hashtags-to-s3")
-        .edition(2)
         .directory(directory)
         .open(|graph| {
             graph

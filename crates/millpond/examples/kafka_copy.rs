@@ -53,7 +53,6 @@ fn main() -> millpond::Result<()> {
     let sink = KafkaSink::to(&options.brokers, &options.output).broker_timeout(wait);
 
     let mut builder = StreamingContext::builder(&id)
-        .edition(2)
         .directory(options.directory)
         .batch_interval(milliseconds(options.batch_ms));
     if let Some(batches) = options.checkpoint_every {

@@ -34,7 +34,6 @@ struct Order {
 fn main() -> millpond::Result<()> {
     let Options { stream, database, directory } = Options::parse();
     StreamingContext::builder("kinesis-to-postgres")
-        .edition(2)
         .directory(directory)
         .open(|graph| {
             graph

@@ -29,7 +29,6 @@ struct Options {
 fn main() -> millpond::Result<()> {
     let Options { database, input, directory } = Options::parse();
     StreamingContext::builder("postgres-word-count")
-        .edition(2)
         .directory(directory)
         .open(|graph| {
             graph

@@ -34,7 +34,6 @@ fn main() -> millpond::Result<()> {
     millpond::failpoints::arm_from_env()?; // For tests that kill this program at named points.
 
     let context = StreamingContext::builder("socket-word-count")
-        .edition(2)
         .directory(options.directory)
         .batch_interval(milliseconds(500))
         .open(|graph| {

@@ -28,7 +28,6 @@ fn main() -> millpond::Result<()> {
     let filter = tracing_subscriber::EnvFilter::try_from_default_env().unwrap_or_else(|_| "warn".into());
     tracing_subscriber::fmt().with_env_filter(filter).with_writer(std::io::stderr).init();
     StreamingContext::builder("stateful-word-count")
-        .edition(2)
         .directory(options.directory)
         .batch_interval(milliseconds(500))
         .open(|graph| {

@@ -4,7 +4,6 @@ use millpond::prelude::*;
 
 fn main() -> millpond::Result<()> {
     StreamingContext::builder("word-count")
-        .edition(2)
         .directory("word-count.pond")
         .console("127.0.0.1:4040")
         .open(|graph| {

@@ -12,7 +12,6 @@
 //!
 #![doc = include_str!("../features.md")]
 
-pub use millpond_connector::doubt::{Doubt, RaisedDoubt};
 pub use millpond_connector::{
     BatchTime, BoxError, Datum, Error, ErrorKind, Need, Needs, Result, datum, failpoints, gibibytes, json, mebibytes,
     milliseconds, minutes, seconds,
@@ -121,7 +120,7 @@ pub mod prelude {
     pub use crate::sink::{FileSink, at_least_once};
     pub use crate::source::{FileSource, MalformedRecord};
     pub use crate::{
-        BatchContext, BatchTime, DStream, Doubt, Graph, Rdd, Running, State, StreamingContext, TextFile, Values,
+        BatchContext, BatchTime, DStream, Graph, Rdd, Running, State, StreamingContext, TextFile, Values,
         gibibytes, mebibytes, milliseconds, minutes, seconds,
     };
     #[cfg(feature = "kafka")]

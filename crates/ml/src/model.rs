@@ -6,7 +6,7 @@ use std::sync::Arc;
 use millpond::rdd::Value;
 use millpond::stream::GlobalState;
 use millpond::{DStream, Error, ErrorKind, Result};
-use millpond_connector::doubt::Doubts;
+use millpond_connector::incidents::Incidents;
 
 use crate::Learner;
 use crate::learner::{Partition, train_batch};
@@ -76,7 +76,7 @@ impl<'g, T: Send + 'static> ModelStream<'g, T> for DStream<'g, T> {
         let inherited = self.graph().inherited();
         let (learner, label) = (Arc::new(learner), Arc::<str>::from(name));
         let state = self.global_state(name, &description, initial, move |before, records, time| {
-            Doubts::enter(&label);
+            Incidents::enter(&label);
             if learner.max_passes() > 1 {
                 records.keep()?;
             }

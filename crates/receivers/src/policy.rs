@@ -7,7 +7,8 @@ use std::time::{Duration, Instant};
 
 use millpond_connector::remedy::SKIP;
 use millpond_connector::source::{DataLoss, OwnedRecord};
-use millpond_connector::{Doubt, Error, ErrorKind, Result};
+use millpond_connector::{Error, ErrorKind, Result};
+use millpond_connector::incidents::Incident;
 
 pub(crate) type Handle = millpond_local::ReceiverHandle<OwnedRecord>;
 
@@ -69,7 +70,7 @@ pub(crate) fn gap(handle: &Handle, policy: DataLoss, what: impl Display) -> Resu
 
 /// Reports that records may be missing, or come twice.
 pub(crate) fn unknown_position(handle: &Handle, what: impl Display) {
-    handle.doubts().note(Doubt::UNKNOWN_POSITION, 1, &what);
+    handle.incidents().note(Incident::UnknownPosition, 1, &what);
     handle.report_error(what);
 }
 

@@ -9,7 +9,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use millpond::source::FedRecord;
-use millpond::{BatchTime, Builder, Error, Graph, RaisedDoubt, Result, Running, StreamingContext};
+use millpond::{BatchTime, Builder, Error, Graph, Result, Running, StreamingContext};
 use millpond_engine::testing::{Feed, TestHooks};
 use serde::Serialize;
 use serde_json::Value;
@@ -81,8 +81,6 @@ pub struct TestPond {
     fed: BTreeSet<String>,
     /// Number of values already returned by sink.
     shown: BTreeMap<String, usize>,
-    /// The doubts of the runs that have ended.
-    doubts: Vec<RaisedDoubt>,
 }
 
 impl TestPond {
@@ -168,7 +166,6 @@ impl TestPond {
             input: BTreeMap::new(),
             fed: BTreeSet::new(),
             shown: BTreeMap::new(),
-            doubts: Vec::new(),
         };
         if let Err(error) = pond.start() {
             panic!("cannot start the pipeline: {error}");
@@ -456,7 +453,7 @@ impl TestPond {
 
     fn end(&mut self, stop: fn(&Running) -> Result<()>) -> Result<()> {
         let stopped = self.running.as_ref().map_or(Ok(()), stop);
-        (self.doubts, self.running) = (self.doubts(), None);
+        self.running = None;
         stopped
     }
 }

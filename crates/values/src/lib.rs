@@ -8,7 +8,6 @@
 pub mod cells;
 pub mod codec;
 pub mod datum;
-pub mod doubt;
 pub mod error;
 #[doc(hidden)]
 pub mod guard;
@@ -22,12 +21,10 @@ pub mod reasons;
 pub mod recorded;
 #[doc(hidden)]
 pub mod remedy;
-pub mod rules;
 #[doc(hidden)]
 pub mod texts;
 #[doc(hidden)]
 pub mod walk;
 
 pub use datum::Datum;
-pub use doubt::Doubt;
 pub use error::{BoxError, Error, ErrorKind, Result};

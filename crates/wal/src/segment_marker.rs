@@ -12,7 +12,7 @@ use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use millpond_connector::doubt::{Doubt, Doubts};
+use millpond_connector::incidents::{Incident, Incidents};
 
 use crate::directory::{self, Role};
 use crate::error::Error;
@@ -30,14 +30,14 @@ pub(crate) struct SegmentMarker {
     synced: bool,
     /// Stays open while the marker is renamed.
     file: Option<Arc<dyn FileHandle>>,
-    doubts: Doubts,
+    incidents: Incidents,
 }
 
 impl SegmentMarker {
     /// Returns the marker as found on disk. Opening a log syncs its directory.
     pub(crate) fn found(fs: Arc<dyn FileSystem>, directory: &Path, files: &[(u64, Role)]) -> Self {
-        let (directory, doubts) = (directory.to_owned(), Doubts::here());
-        Self { fs, directory, marked: marked(files), synced: true, file: None, doubts }
+        let (directory, incidents) = (directory.to_owned(), Incidents::here());
+        Self { fs, directory, marked: marked(files), synced: true, file: None, incidents }
     }
 
     /// Durably moves the marker to a segment, unless it is already there or later.
@@ -65,7 +65,7 @@ impl SegmentMarker {
     pub(crate) fn note_synced(&mut self, end: Position) {
         if let Err(error) = self.write(end) {
             let detail = format!("cannot note the end of the log in {}: {error}", self.directory.display());
-            self.doubts.note(Doubt::UNNOTED_LOG_END, 1, detail);
+            self.incidents.note(Incident::UnnotedLogEnd, 1, detail);
         }
     }
 

@@ -79,7 +79,7 @@ impl Pipeline {
         let calls = Calls::on(tokio::runtime::Handle::current()).timeout(seconds(5));
         let files = |name| FileSink::json(directory.join(name)).roll_interval(minutes(1));
         let (risk, bank) = (partners.clone(), partners);
-        let builder = builder.edition(2).directory(directory.join("payments.pond"));
+        let builder = builder.directory(directory.join("payments.pond"));
         let context = builder.batch_interval(milliseconds(50)).open(|graph| {
             let decided = graph
                 .source("payments", source)

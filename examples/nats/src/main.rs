@@ -12,7 +12,6 @@ fn main() -> millpond::Result<()> {
         std::process::exit(2);
     };
     StreamingContext::builder("visits")
-        .edition(2)
         .directory(directory)
         .batch_interval(milliseconds(50))
         .open(|graph| {

@@ -131,8 +131,7 @@ fn all_tasks_put_the_records_of_a_batch_into_the_same_window() {
 
 impl Application {
     fn has_lagged(&self) -> bool {
-        let mut counted = self.running.values().flat_map(|(running, _)| running.doubts());
-        counted.any(|counted| counted.doubt == Doubt::LAGGING_SHUFFLE)
+        self.running.values().any(|(running, _)| running.prometheus().contains("lagging_shuffle"))
     }
 }
 
@@ -195,7 +194,7 @@ fn a_replay_that_differs_after_a_machine_dependent_operator_continues_and_is_cou
     app.program = on(1);
     app.start(0..1);
     app.tick(1);
-    assert!(app.running[&0].0.doubts().iter().any(|counted| counted.doubt == Doubt::REPLAY_ON_OTHER_CPU));
+    assert!(app.running[&0].0.prometheus().contains("replay_on_other_cpu"));
 }
 
 #[test]

@@ -77,22 +77,14 @@ fn once_ahead() -> (Bench, Arc<Wall>) {
 }
 
 #[test]
-fn doubt_timer_ahead_of_clock() {
-    let (bench, wall) = once_ahead();
-    let life = start(&bench, &wall, reminders);
-    life.pusher.push_blocking((1, wall.wall_ms() + 2 * HOUR_MS)).unwrap();
-    until("the doubt", || verdict(&life.running).contains("timer_ahead_of_clock"));
-}
-
-#[test]
-fn doubt_timer_behind_batches() {
+fn a_timer_between_the_clock_and_the_batches_waits_for_the_clock() {
     let (bench, wall) = once_ahead();
     let start = || start(&bench, &wall, reminders);
     let (life, soon_ms, fired) = (start(), wall.wall_ms() + 4000, || output::<u64>(&bench.collection, "out"));
     [(1, soon_ms + HOUR_MS / 2), (2, soon_ms)].into_iter().for_each(|pair| life.pusher.push_blocking(pair).unwrap());
     until("the first timer", || !fired().is_empty());
     assert!(wall.wall_ms() >= soon_ms);
-    assert_has(&verdict(&life.running), &["ahead of the clock", "timer_behind_batches"]);
+    assert_has(&verdict(&life.running), &["ahead of the clock"]);
     drop(life);
     let replayed = start();
     runtime().block_on(replayed.running.processed(LIMIT)).unwrap();

@@ -1,7 +1,8 @@
 //! Directories of a release that stored everything in bincode. `fixtures/values/write.rs` shows what they contain.
 
 use millpond::source::channel;
-use millpond::{BatchTime, Doubt, Result, StateBackend, StreamingContext};
+use millpond::{BatchTime, Result, StateBackend, StreamingContext};
+use millpond_connector::incidents::Incident;
 use tempfile::TempDir;
 
 use super::assert_says;
@@ -91,7 +92,7 @@ fn stored_decimal_keys_stay_apart_while_a_new_operator_merges_them() {
 fn doubt_old_decimal_keys() {
     for (edition, allowed_at) in [(1, "new"), (2, "new"), (2, "old")] {
         let (directory, (_, source)) = (unpacked(include_str!("../fixtures/values/prices.txt")), channel());
-        let builder = StreamingContext::builder("ledger").edition(edition).allow(Doubt::OLD_DECIMAL_KEYS, allowed_at);
+        let builder = StreamingContext::builder("ledger").edition(edition).allow(Incident::OldDecimalKeys, allowed_at);
         let builder = builder.directory(directory.path().join("pond")).state_backend(StateBackend::Memory);
         let context = builder.clock(std::sync::Arc::new(millpond_testkit::ManualClock::at_ms(1000))).open(|graph| {
             let (words, out) =
@@ -101,7 +102,7 @@ fn doubt_old_decimal_keys() {
         });
         let running = context.unwrap().start().unwrap();
         running.stop().unwrap();
-        let raised = Vec::from_iter(running.doubts().into_iter().map(|one| (one.doubt, one.place, one.is_allowed)));
-        assert_eq!(raised, [(Doubt::OLD_DECIMAL_KEYS, "old".into(), allowed_at == "old")]);
+        let raised = Vec::from_iter(running.incidents().into_iter().map(|one| (one.doubt, one.place, one.is_allowed)));
+        assert_eq!(raised, [(Incident::OldDecimalKeys, "old".into(), allowed_at == "old")]);
     }
 }

@@ -169,8 +169,8 @@ function show(state) {
     state.event_times.map(row => [row.operator, row.watermark_ms == null ? UNKNOWN : when(row.watermark_ms, now), row.watermark_ms == null ? UNKNOWN : duration(Math.max(0, now - row.watermark_ms)), row.held_back_by, count(row.late_records)]), "");
   // What the engine does not report is not claimed to be missing.
   for (const id of ["sources", "passed-over", "state", "keys", "event-times"]) element(id).closest("section").hidden = !element(id).querySelector("td:not(.dim)");
-  table("doubts", [["times", "number"], ["doubt"], ["where"], ["what", "text"]],
-    state.doubts.map(row => [count(row.count), row.name, row.place, row.is_allowed ? "Allowed." : `${row.detail}. ${row.remedy}`]), "None since the start.");
+  table("incidents", [["times", "number"], ["kind"], ["where"], ["what", "text"]],
+    state.incidents.map(row => [count(row.count), row.name, row.place, `${row.detail}. ${row.remedy}.`]), "None since the start.");
   table("problems", [["times", "number"], ["last"], ["where"], ["what", "text"]],
     state.problems.map(row => [count(row.count), when(row.last_ms, now), row.stage, row.example ? `${row.text}, for example ${row.example}` : row.text]), "None since the start.");
   table("starts", [["when"], ["why", "text"], ["replayed", "number"], ["took", "number"]],

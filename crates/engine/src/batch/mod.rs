@@ -10,9 +10,8 @@ use std::sync::{Arc, Mutex, PoisonError, Weak};
 
 use crate::exec::{Executor, Pool};
 use crate::rdd::{PERSIST_MEMORY_BYTES, Rdd, RddEnv, Storage};
-use millpond_connector::doubt::Doubts;
+use millpond_connector::incidents::Incidents;
 use millpond_connector::error::{Error, Result};
-use millpond_connector::rules::Rules;
 use millpond_connector::time::BatchTime;
 
 pub use broadcast::Broadcast;
@@ -160,27 +159,7 @@ impl BatchBuilder {
     }
 }
 
-impl RddEnv {
-    fn under_edition<R>(&self, work: impl FnOnce() -> Result<R>) -> Result<R> {
-        self.executor.reports.doubts().or_here().run(work)
-    }
-}
-
-impl<T> Rdd<'_, T> {
-    /// Runs work that is outside of the tasks of this `Rdd`, such as the planning of a query, under the edition of its context.
-    #[doc(hidden)]
-    pub fn under_edition<R>(&self, work: impl FnOnce() -> Result<R>) -> Result<R> {
-        self.env.under_edition(work)
-    }
-}
-
 impl BatchContext {
-    /// Like [`Rdd::under_edition`].
-    #[doc(hidden)]
-    pub fn under_edition<R>(&self, work: impl FnOnce() -> Result<R>) -> Result<R> {
-        self.env.under_edition(work)
-    }
-
     /// Creates a context with the default settings.
     ///
     /// ```
@@ -211,7 +190,7 @@ impl BatchContext {
     fn of(settings: BatchBuilder, read: Option<Identities>) -> Self {
         let threads = settings.threads.unwrap_or_else(|| std::thread::available_parallelism().map_or(1, usize::from));
         let executor = Executor::new(Arc::new(Pool::idle(threads, "batch")), settings.task_attempts.unwrap_or(4));
-        executor.reports.begin(Rules::NEWEST, Doubts::here());
+        executor.reports.count_with(Incidents::here());
         let storage = Storage::new(
             settings.spill_directory.unwrap_or_else(std::env::temp_dir),
             settings.persist_memory_bytes.unwrap_or(PERSIST_MEMORY_BYTES),

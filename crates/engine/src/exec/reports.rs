@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 use super::Watch;
 use super::waits::Waits;
 use millpond_connector::Inherited;
-use millpond_connector::doubt::{Doubts, RaisedDoubt};
+use millpond_connector::incidents::{Incidents, Counted};
 
 /// The reports of all tasks since the last call of [`TaskReports::take`].
 #[derive(Debug, Default)]
@@ -36,9 +36,9 @@ pub(crate) struct Reported {
     trial: Option<Trial>,
     /// The operators whose keys no error shows.
     hidden: Arc<[Arc<str>]>,
-    pub(crate) raised: Vec<RaisedDoubt>,
+    pub(crate) raised: Vec<Counted>,
     /// Counts the incidents of the tasks.
-    doubts: Doubts,
+    incidents: Incidents,
 }
 
 /// How a search computes a batch.
@@ -77,11 +77,13 @@ pub(crate) struct TaskReports {
     reported: Mutex<Reported>,
     pub(crate) watch: Arc<Watch>,
     pub(crate) inherited: Arc<Inherited>,
+    /// An error may name the key of a function that has failed.
+    pub(crate) shows_keys: bool,
 }
 
 impl TaskReports {
-    pub(crate) fn new(watch: Arc<Watch>, inherited: Arc<Inherited>) -> Self {
-        TaskReports { reported: Mutex::default(), watch, inherited }
+    pub(crate) fn new(watch: Arc<Watch>, inherited: Arc<Inherited>, shows_keys: bool) -> Self {
+        TaskReports { reported: Mutex::default(), watch, inherited, shows_keys }
     }
 
     /// Says how the failures of this batch are treated.
@@ -99,16 +101,12 @@ impl TaskReports {
     }
 
     /// Sets what counts the incidents of all tasks until the next call of [`take`](Self::take).
-    pub(crate) fn count_with(&self, doubts: Doubts) {
-        self.lock().doubts = doubts;
+    pub(crate) fn count_with(&self, incidents: Incidents) {
+        self.lock().incidents = incidents;
     }
 
-    pub(crate) fn begin(&self, _: millpond_connector::rules::Rules, doubts: Doubts) {
-        self.count_with(doubts);
-    }
-
-    pub(crate) fn doubts(&self) -> Doubts {
-        self.lock().doubts.clone()
+    pub(crate) fn incidents(&self) -> Incidents {
+        self.lock().incidents.clone()
     }
 
     pub(crate) fn take(&self) -> Reported {

@@ -9,7 +9,7 @@ use super::accumulator;
 use super::reports::{EventTime, TaskReport, TaskReports};
 use super::watch::{Watch, Whereabouts, lock};
 use millpond_connector::Legacy;
-use millpond_connector::doubt::Doubts;
+use millpond_connector::incidents::Incidents;
 use millpond_connector::error::{Error, Result};
 use millpond_connector::guard::{self, Place};
 use millpond_connector::time::BatchTime;
@@ -106,7 +106,7 @@ impl Task {
                 if let Some(report) = &mut *self.report.borrow_mut() {
                     report.lap(current.as_ref());
                 }
-                Doubts::enter(operator);
+                Incidents::enter(operator);
                 *current = Some(operator.clone());
             }
         }
@@ -162,9 +162,9 @@ impl Task {
 
     /// Runs the task's work, then applies or undoes its effects. Returns false if another attempt counts.
     pub(crate) fn attempt(self, work: impl FnOnce(&Task) -> Result<()>) -> Result<bool, Failed> {
-        let doubts = self.reports.as_ref().map_or_else(Doubts::here, |reports| reports.doubts());
+        let incidents = self.reports.as_ref().map_or_else(Incidents::here, |reports| reports.incidents());
         let ((outcome, raised), added) = accumulator::stage(|| {
-            doubts.watch(|| guard::call(Place::Task, || self.watch().go_on().and_then(|()| work(&self)))?)
+            incidents.watch(|| guard::call(Place::Task, || self.watch().go_on().and_then(|()| work(&self)))?)
         });
         let (effects, key) = (self.effects.take(), super::blame::take_key());
         let lost = match outcome {
@@ -174,7 +174,7 @@ impl Task {
         let counts = outcome.is_ok() && !lost;
         if counts {
             added.keep();
-            doubts.keep(raised);
+            incidents.keep(raised);
         }
         let ended = guard::call(Place::TaskEnd, || {
             if counts {
@@ -196,9 +196,8 @@ impl Task {
             Err(_) if lost && !has_left_half => Ok(false),
             Err(error) => {
                 let operator = lock(&self.operator).take();
-                let is_hidden =
-                    self.reports.zip(operator.as_ref()).is_some_and(|(reports, operator)| reports.hides(operator));
-                let key = key.filter(|_| !is_hidden).map(|key| format!("key {key}"));
+                let is_shown = self.reports.zip(operator.as_ref()).is_some_and(|(reports, operator)| reports.shows_keys && !reports.hides(operator));
+                let key = key.filter(|_| is_shown).map(|key| format!("key {key}"));
                 let origin = self
                     .trace
                     .and_then(|trace| trace.origin.take())

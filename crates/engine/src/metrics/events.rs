@@ -237,7 +237,7 @@ impl Metrics {
     }
 
     pub(crate) fn gauges(&self, gauges: &Gauges) {
-        self.copy_doubts();
+        self.copy_incidents();
         let cursors = CURSOR_NAMES.into_iter().zip(gauges.cursors_ms);
         cursors.for_each(|(cursor, ms)| self.set(&CURSORS, cursor, seconds(ms)));
         self.set(&WAITING_BATCHES, "", gauges.waiting_batches as f64);

@@ -55,8 +55,7 @@ families! {
     SINK_DURATION: Summary "millpond_sink_duration_seconds" "sink",
         "Time that a sink took per batch to write and commit the output.";
     OPERATOR_RECORDS: Counter "millpond_operator_records_total" "operator", "Records that an operator received.";
-    DOUBTS: Counter "millpond_doubts_total" "doubt" "place", "Guesses, drops and lossy conversions that the program has not allowed.";
-    ALLOWED_DOUBTS: Counter "millpond_allowed_doubts_total" "doubt" "place", "Doubts that the program allows.";
+    INCIDENTS: Counter "millpond_incidents_total" "kind" "place", "Records that an operator drops by definition, and troubles outside.";
     UNMATCHED_RECORDS: Counter "millpond_unmatched_records_total" "operator",
         "Records that join_table dropped, because their keys had no row.";
     SKIPPED_RECORDS: Counter "millpond_skipped_records_total" "source", "Records that an order or dead_letters has left out.";

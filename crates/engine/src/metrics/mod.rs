@@ -18,7 +18,7 @@ pub(crate) use events::{Gauges, OperatorState};
 use families::{Family, Kind};
 
 use crate::fork::ForkMutex;
-use millpond_connector::doubt::Doubts;
+use millpond_connector::incidents::Incidents;
 
 /// Upper bounds of the buckets of all histograms, in seconds.
 const BUCKETS: [f64; 13] = [0.005, 0.01, 0.025, 0.05, 0.1, 0.25, 0.5, 1.0, 2.5, 5.0, 10.0, 30.0, 60.0];
@@ -26,7 +26,7 @@ const BUCKETS: [f64; 13] = [0.005, 0.01, 0.025, 0.05, 0.1, 0.25, 0.5, 1.0, 2.5, 
 /// The metrics of one context.
 pub(crate) struct Metrics {
     application: Arc<str>,
-    pub(crate) doubts: Doubts,
+    pub(crate) incidents: Incidents,
     series: ForkMutex<BTreeMap<&'static str, Series>>,
 }
 
@@ -52,30 +52,28 @@ struct Distribution {
 
 impl Metrics {
     /// Creates the metrics of an application. Those without a label of their own are there from the start.
-    pub(crate) fn new(application: &str, doubts: Doubts) -> Self {
+    pub(crate) fn new(application: &str, incidents: Incidents) -> Self {
         #[cfg(feature = "metrics")]
         facade::describe(families::ALL);
-        let metrics = Metrics { application: application.into(), doubts, series: ForkMutex::default() };
+        let metrics = Metrics { application: application.into(), incidents, series: ForkMutex::default() };
         families::ALL.iter().filter(|family| family.labels.is_empty()).for_each(|family| metrics.register(family, ""));
-        // A dashboard then shows 0 before the first doubt.
-        for family in [&families::DOUBTS, &families::ALLOWED_DOUBTS] {
-            metrics.register(family, &families::AND.to_string());
-        }
+        // A dashboard then shows 0 before the first incident.
+        metrics.register(&families::INCIDENTS, &families::AND.to_string());
         metrics
     }
 
     /// Returns all series in the Prometheus text format.
     pub(crate) fn prometheus(&self) -> String {
-        self.copy_doubts();
+        self.copy_incidents();
         prometheus::render(&self.application, self.lock().values())
     }
 
-    /// Raises the counters of doubts to what the context has counted.
-    fn copy_doubts(&self) {
-        for raised in self.doubts.raised() {
-            let family = if raised.is_allowed { &families::ALLOWED_DOUBTS } else { &families::DOUBTS };
+    /// Raises the counters of incidents to what the context has counted.
+    fn copy_incidents(&self) {
+        for raised in self.incidents.counted() {
+            let family = &families::INCIDENTS;
             let mut _added = 0;
-            let _label = self.change(family, &format!("{}{}{}", raised.doubt, families::AND, raised.place), |value| {
+            let _label = self.change(family, &format!("{}{}{}", raised.kind.name(), families::AND, raised.place), |value| {
                 if let Value::Number(number) = value {
                     _added = raised.count.saturating_sub(*number as u64);
                     *number += _added as f64;

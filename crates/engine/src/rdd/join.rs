@@ -8,7 +8,7 @@ use std::sync::Arc;
 use super::combine::CombineTable;
 use super::{Compute, Feed, Key, KeyedExchange, Out, Rdd, in_chunks, shuffle};
 use crate::exec::{Stage, Task};
-use millpond_connector::doubt::{Doubt, Doubts};
+use millpond_connector::incidents::{Incident, Incidents};
 use millpond_connector::error::Result;
 
 /// Groups the values of both sides by key, in record order.
@@ -56,7 +56,7 @@ impl<K: Key, V: Send + 'static, W: Send + 'static> Compute<(K, Both<V, W>)> for 
         if let Some(place) = &self.drops_at {
             task.unmatched(place, unmatched);
             let detail = "join drops records without a partner in the same batch";
-            Doubts::here().at(place.clone()).note(Doubt::UNMATCHED_RECORDS, unmatched, detail);
+            Incidents::here().at(place.clone()).note(Incident::UnmatchedRecords, unmatched, detail);
         }
         Ok(())
     }

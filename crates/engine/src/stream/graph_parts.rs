@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
 use std::time::Duration;
 
-use millpond_connector::doubt::Doubts;
+use millpond_connector::incidents::Incidents;
 use millpond_connector::error::{Error, Result};
 use millpond_connector::guard::UserCode;
 use millpond_connector::remedy::Term;
@@ -16,7 +16,7 @@ use crate::exec::Accumulator;
 /// The parts of a graph that the engine runs.
 #[derive(Default)]
 pub(crate) struct GraphParts {
-    pub(crate) doubts: Doubts,
+    pub(crate) incidents: Incidents,
     pub(super) removals: super::removals::Removals,
     pub(crate) sources: Vec<Box<dyn AnySource>>,
     /// The numbers of those whose stream has several handles.

@@ -13,7 +13,7 @@ use super::scope::Scope;
 use super::{AnySource, BatchRun, DStream, Graph, Outside, Upstream};
 use crate::rdd::{AnyRdd, Rdd, Refused, Screen, SourceRdd, Untyped};
 use millpond_connector::Need;
-use millpond_connector::doubt::Doubts;
+use millpond_connector::incidents::Incidents;
 use millpond_connector::error::{Error, ErrorKind, Result};
 use millpond_connector::guard::{Place, UserCode};
 use millpond_connector::source::{
@@ -55,14 +55,14 @@ struct Guarded {
     surveys: bool,
     source: UserCode<Box<dyn Erased>>,
     events: Option<SourceEvents>,
-    doubts: Doubts,
+    incidents: Incidents,
 }
 
 impl Guarded {
     fn new(name: Arc<str>, source: Box<dyn Erased>) -> Self {
         let (kind, replay) = (source.kind(), source.replay());
         Guarded {
-            doubts: Doubts::here().at(name.clone()),
+            incidents: Incidents::here().at(name.clone()),
             name,
             kind,
             replay,
@@ -74,7 +74,7 @@ impl Guarded {
     }
 
     fn call<R>(&mut self, place: Place, run: impl FnOnce(&mut Box<dyn Erased>) -> Result<R>) -> Result<R> {
-        self.doubts.run(|| self.source.call(place, run).map_err(broken)?)
+        self.incidents.run(|| self.source.call(place, run).map_err(broken)?)
     }
 
     /// Reports the error of a call that cannot return one.
@@ -125,7 +125,7 @@ impl AnySource for Guarded {
             });
     }
     fn is_loaded(&mut self) -> bool {
-        let is_loaded = self.doubts.run(|| self.source.call(Place::SourcePlan, |source| source.is_loaded()));
+        let is_loaded = self.incidents.run(|| self.source.call(Place::SourcePlan, |source| source.is_loaded()));
         self.report(is_loaded)
     }
     fn reload(&mut self) -> bool {
@@ -138,7 +138,7 @@ impl AnySource for Guarded {
     }
     fn prefetch(&mut self, prefetch: &Prefetch<'_>) {
         if let Err(error) =
-            self.doubts.run(|| self.source.call(Place::SourcePrefetch, |source| source.prefetch(prefetch)))
+            self.incidents.run(|| self.source.call(Place::SourcePrefetch, |source| source.prefetch(prefetch)))
         {
             tracing::warn!(source = %self.name, %error, "a source could not fetch ahead");
         }
@@ -166,7 +166,7 @@ impl AnySource for Guarded {
         let Some(plan) = plan else {
             return Ok(Arc::new(NoInput(if self.surveys { Surveyed::LeftOut } else { Surveyed::Never })));
         };
-        Doubts::enter(&self.name);
+        Incidents::enter(&self.name);
         let surveyed = plan.watermark_ms.filter(|_| self.surveys).map_or(Surveyed::Never, Surveyed::AsOf);
         // A failed read can be retried: the log has the plan.
         self.source.call(Place::SourceRead, |source| source.read(plan, surveyed))?
@@ -320,7 +320,7 @@ impl<'g> Graph<'g> {
     /// # }
     /// ```
     pub fn source<S: Source>(&self, name: &str, mut source: S) -> DStream<'g, S::Item> {
-        let joined = Doubts::here().at(name).run(|| {
+        let joined = Incidents::here().at(name).run(|| {
             // Other sources are refused in any cluster, with better advice.
             if let Some(storage) = self.cluster().filter(|_| source.replay() == Replay::ByPosition) {
                 source.divide(&storage.task)?;

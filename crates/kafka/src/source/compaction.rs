@@ -5,7 +5,8 @@ use std::sync::{Mutex, PoisonError};
 
 use millpond_connector::remedy::SKIP_LOSS;
 use millpond_connector::source::DataLoss;
-use millpond_connector::{Doubt, Error, Result};
+use millpond_connector::{Error, Result};
+use millpond_connector::incidents::Incident;
 
 use super::fetcher::Fetcher;
 use super::replay::METADATA_LIMIT;
@@ -61,7 +62,7 @@ impl Fetcher {
                     let what = format!(
                         "cannot find out whether topic {name} is compacted, which needs the right DescribeConfigs on it: {error}"
                     );
-                    self.task.doubts.part(name).note(Doubt::POSSIBLE_COMPACTION, 1, what);
+                    self.task.incidents.part(name).note(Incident::PossibleCompaction, 1, what);
                 }
             }
         }
@@ -80,7 +81,7 @@ impl Fetcher {
                  the cluster has to read them again. It needs to be {} until the application has caught up",
                 age_ms + lag_ms
             );
-            self.task.doubts.part(topic).note(Doubt::POSSIBLE_COMPACTION, 1 + old.count() as u64, what);
+            self.task.incidents.part(topic).note(Incident::PossibleCompaction, 1 + old.count() as u64, what);
         }
     }
 }

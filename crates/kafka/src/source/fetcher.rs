@@ -7,7 +7,7 @@ use std::sync::{Arc, Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
 use millpond_connector::clock::Clock;
-use millpond_connector::doubt::Doubts;
+use millpond_connector::incidents::Incidents;
 use millpond_connector::log::{BlockLog, Budget};
 use millpond_connector::source::partitioned::run::{Buffer, Lease};
 use millpond_connector::source::{BlockId, SourceEvents};
@@ -72,7 +72,7 @@ pub(crate) struct Task {
     pub(crate) blocks: BlockLog,
     pub(crate) logged: Arc<LoggedTopics>,
     pub(crate) events: SourceEvents,
-    pub(crate) doubts: Doubts,
+    pub(crate) incidents: Incidents,
     pub(crate) metrics: Arc<KafkaSourceMetrics>,
 }
 

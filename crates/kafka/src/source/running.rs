@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::thread::JoinHandle;
 use std::time::Duration;
 
-use millpond_connector::doubt::Doubts;
+use millpond_connector::incidents::Incidents;
 use millpond_connector::log::BlockLog;
 use millpond_connector::source::lookup::Lookups;
 use millpond_connector::source::partitioned::limits::Limits;
@@ -120,7 +120,7 @@ impl Running {
             blocks: start.blocks.clone(),
             logged: Arc::clone(&running.logged),
             events: start.events.clone(),
-            doubts: Doubts::here(),
+            incidents: Incidents::here(),
             metrics: Arc::clone(metrics),
         };
         let thread = if options.keep_records_in_log && !first_start {

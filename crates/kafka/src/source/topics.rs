@@ -5,7 +5,8 @@ use std::error::Error as _;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use millpond_connector::{Doubt, Result};
+use millpond_connector::{Result};
+use millpond_connector::incidents::Incident;
 
 use super::fetcher::{Fetcher, WatchedTopic};
 use super::keyed::Uneven;
@@ -167,7 +168,7 @@ impl Fetcher {
                     let detail = format!(
                         "the topic of {name} was recreated during downtime, and the old one may have got more records"
                     );
-                    self.task.doubts.part(topic).note(Doubt::UNKNOWN_POSITION, 1, detail);
+                    self.task.incidents.part(topic).note(Incident::UnknownPosition, 1, detail);
                     self.restart_partition(key, found.id, 0);
                 }
                 _ => self.check_known(topics, key, *position)?,

@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
-use millpond_connector::doubt::{Doubt, Doubts};
+use millpond_connector::incidents::{Incident, Incidents};
 use millpond_connector::error::{Error, ErrorKind};
 use millpond_connector::remedy::SKIP_LOST_FILE;
 use millpond_connector::source::{PassedOver, SourceEvents};
@@ -37,7 +37,7 @@ struct Note {
 
 pub(super) struct Report {
     pub(super) events: SourceEvents,
-    doubts: Doubts,
+    incidents: Incidents,
     root: PathBuf,
     notes: BTreeMap<PathBuf, Note>,
     /// The newest notices and incidents, newest first.
@@ -50,7 +50,7 @@ impl Report {
     pub(super) fn new(events: SourceEvents, root: &Path) -> Self {
         let (notes, recent) = Default::default();
         let losses = Losses { events: events.clone(), incidents: Arc::default(), records: Arc::default() };
-        Report { events, doubts: Doubts::here(), root: root.to_owned(), notes, recent, warnings: 0, losses }
+        Report { events, incidents: Incidents::here(), root: root.to_owned(), notes, recent, warnings: 0, losses }
     }
 
     /// Notes that a file is not read at present. The note lasts as long as it is repeated after each listing.
@@ -105,13 +105,13 @@ impl Report {
 
     /// The same, if the other decision could be right too.
     pub(super) fn guess(&mut self, path: &Path, what: &str) {
-        self.doubts.note(Doubt::FILE_INCIDENT, 1, format_args!("{} {what}", self.name(path)));
+        self.incidents.note(Incident::FileIncident, 1, format_args!("{} {what}", self.name(path)));
         self.notice(path, what);
     }
 
     /// Reports that records may be lost or doubled.
     pub(super) fn incident(&mut self, path: &Path, what: &str) {
-        self.doubts.note(Doubt::FILE_INCIDENT, 1, format_args!("{} {what}", self.name(path)));
+        self.incidents.note(Incident::FileIncident, 1, format_args!("{} {what}", self.name(path)));
         self.losses.add(Error::new(ErrorKind::Restore, format!("{} {what}", self.name(path))), 0);
         self.remember(path, what);
     }

@@ -7,7 +7,7 @@ use super::encode::Content;
 use super::positions;
 use super::ticket::Ticket;
 use millpond_connector::clock::Clock;
-use millpond_connector::doubt::Doubts;
+use millpond_connector::incidents::Incidents;
 use millpond_connector::log::BlockLog;
 use millpond_connector::source::SourceEvents;
 
@@ -18,7 +18,7 @@ pub(crate) struct IntakeContext {
     pub(crate) clock: Arc<dyn Clock>,
     pub(crate) log: BlockLog,
     pub(crate) events: SourceEvents,
-    pub(crate) doubts: Doubts,
+    pub(crate) incidents: Incidents,
 }
 
 /// Records that are stored together.

@@ -11,7 +11,7 @@ use super::encode::{Encoder, RawValues};
 use super::intake::Intake;
 use super::lifecycle::Lifecycle;
 use super::positions::RECEIVER;
-use millpond_connector::doubt::Doubts;
+use millpond_connector::incidents::Incidents;
 use millpond_connector::error::{Error, ErrorKind, Result};
 
 /// Stores the records of a [`Receiver`](super::Receiver). Can be cloned and used from any thread.
@@ -268,8 +268,8 @@ impl<T> ReceiverHandle<T> {
 
     /// Returns the counters of the source.
     #[doc(hidden)]
-    pub fn doubts(&self) -> &Doubts {
-        &self.outside.doubts
+    pub fn incidents(&self) -> &Incidents {
+        &self.outside.incidents
     }
 
     fn report(&self, message: impl fmt::Display) {

@@ -21,7 +21,7 @@ use super::rate::RateLimiter;
 use super::sequences::{Push, Sequences};
 use super::ticket::{SharedResult, Ticket};
 use super::tracker::{Tracker, Waiting, batch_now};
-use millpond_connector::doubt::Doubts;
+use millpond_connector::incidents::Incidents;
 use millpond_connector::error::{Error, ErrorKind, Result};
 use millpond_connector::source::{BlockId, Plan, PlanRequest, SourceStart, SourceStatus};
 use millpond_connector::time::BatchTime;
@@ -116,7 +116,7 @@ impl State {
             clock: Arc::clone(&start.clock),
             log: start.blocks.clone(),
             events: start.events.clone(),
-            doubts: Doubts::here(),
+            incidents: Incidents::here(),
         });
         self.phase = Phase::Open;
         Ok(())

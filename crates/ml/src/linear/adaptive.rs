@@ -1,7 +1,7 @@
 //! A regression that needs no scaling: AdaGrad on features that it standardizes itself.
 
 use millpond::Result;
-use millpond_connector::doubt::{Doubt, Doubts};
+use millpond_connector::incidents::{Incident, Incidents};
 use serde::{Deserialize, Serialize};
 
 use super::{LinearModel, Link};
@@ -328,7 +328,7 @@ impl<X: Features> Learner<Labeled<X>> for Regression {
         let mut columns = learned.features.iter().chain(std::iter::once(label)).zip(ranges);
         let may_restart = self.skips_outliers && records >= USUAL_AFTER;
         if may_restart && columns.any(|(column, range)| column.is_spoiled(learned.steps, range)) {
-            Doubts::here().note(Doubt::RESET_MODEL, 1, "an extreme value has spoiled the scale of a Regression");
+            Incidents::here().note(Incident::ResetModel, 1, "an extreme value has spoiled the scale of a Regression");
             learned = AdaptiveWeights::default();
         }
         model.adaptive = Some(learned);

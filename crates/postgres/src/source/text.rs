@@ -36,7 +36,7 @@ impl Leniency {
     pub(super) const DECODED: Leniency = Leniency { bits_as_digits: true, rounds_numbers: false };
 
     pub(super) fn of(legacy: &Legacy) -> Leniency {
-        Leniency { bits_as_digits: legacy.is_committed, rounds_numbers: legacy.is_committed }
+        Leniency { bits_as_digits: legacy.is_committed, rounds_numbers: legacy.records.json_has_doubles }
     }
 }
 
@@ -48,13 +48,14 @@ pub(super) fn row<R: DeserializeOwned>(
 ) -> std::result::Result<Option<R>, BoxError> {
     // The conversion ends at an omitted value, and must have checked the others by then.
     fields.sort_by_key(|field| field.value == Value::Omitted);
-    let row = Documents::read(|documents| {
+    let convert = |documents: &Documents<'_>| {
         let mut row = Row { fields: &fields, before, documents, leniency, is_incomplete: false };
         match R::deserialize(MapAccessDeserializer::new(&mut row)) {
             Err(_) if row.is_incomplete => Ok(None),
             outcome => outcome.map(Some),
         }
-    });
+    };
+    let row = if leniency.rounds_numbers { Documents::read_with_doubles(convert) } else { Documents::read(convert) };
     // An error of serde is only a text.
     row.map_err(|error| match error.to_string() {
         text if text.ends_with(BITS) => WrongSetting(text).into(),
@@ -216,11 +217,7 @@ macro_rules! json {
         let text = $reader.0.text()?;
         let mut parser = serde_json::Deserializer::from_reader(text.as_bytes());
         let watched = $reader.1.watch(text, &mut parser);
-        if $reader.2.rounds_numbers {
-            serde_json::from_str(text).and_then(|json: Json| json.$method($($argument),*)).map_err(Error::custom)
-        } else {
-            watched.$method($($argument),*).and_then(|value| parser.end().map(|()| value).map_err(Error::custom))
-        }
+        watched.$method($($argument),*).and_then(|value| parser.end().map(|()| value).map_err(Error::custom))
     }};
 }
 

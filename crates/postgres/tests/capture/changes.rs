@@ -90,7 +90,7 @@ fn a_transaction_above_the_limit_is_reported_and_complete() {
     let running = shop.copied(shop.source().transaction_limit_bytes(1000));
     shop.sql("INSERT INTO orders SELECT generate_series(1, 5), 0, '', repeat('x', 1000000)");
     shop.await_change(&running, "insert 5");
-    assert!(running.doubts().iter().any(|one| one.doubt == millpond::Doubt::DIVIDED_TRANSACTION));
+    assert!(running.prometheus().contains("divided_transaction"));
     assert_eq!(shop.batches::<Change<Order>>("changes").concat().len(), 2 + 5);
 }
 

@@ -9,8 +9,9 @@ use datafusion::arrow::array::{ArrayRef, NullArray, RecordBatch};
 use datafusion::arrow::datatypes::SchemaRef;
 use datafusion::common::exec_err;
 use millpond::rdd::{Key, Value};
-use millpond::{DStream, Doubt, Error, MaterializedTable, Result, State};
-use millpond_connector::doubt::Doubts;
+use millpond::{DStream, Error, MaterializedTable, Result, State};
+use millpond_connector::incidents::Incident;
+use millpond_connector::incidents::Incidents;
 use serde::de::DeserializeOwned;
 
 use super::arrays;
@@ -290,7 +291,7 @@ fn checked<'g>(changes: DStream<'g, (Row, Vec<Change>)>, view: &str) -> DStream<
             1 => {}
             // The task of the earlier row may not have sent its removal yet.
             _ if is_cluster => {
-                Doubts::here().at(&*name).note(Doubt::CONTESTED_KEY, 1, "several rows have the same key")
+                Incidents::here().at(&*name).note(Incident::ContestedKey, 1, "several rows have the same key")
             }
             _ => {
                 or_fail(exec_err!("several rows of the view have the same key. Add columns to `key`, under a new name"))

@@ -1,17 +1,17 @@
-//! What a test reads from a pond: the output of its sinks, the progress, the clock, the directory and its doubts.
+//! What a test reads from a pond: the output of its sinks, the progress, the clock and the directory.
 
-use millpond::{BatchTime, Builder, Progress, RaisedDoubt, Result, Running};
+use millpond::{BatchTime, Builder, Progress, Result, Running};
 use serde_json::Value;
 
 use super::{KeyValue, TestPond};
 use crate::{Collection, ManualClock, Output, OutputBatches};
 
 impl TestPond {
-    /// Crashes, and starts again with other settings, such as an edition.
+    /// Crashes, and starts again with other settings.
     ///
     /// ```
     /// # fn f(pond: &mut millpond_testkit::TestPond) {
-    /// assert!(pond.restart_with(|builder| builder.edition(2)).is_ok());
+    /// assert!(pond.restart_with(|builder| builder).is_ok());
     /// # }
     /// ```
     ///
@@ -20,24 +20,6 @@ impl TestPond {
     pub fn restart_with(&mut self, settings: impl Fn(Builder) -> Builder + 'static) -> Result<()> {
         self.settings = Box::new(settings);
         self.crash().start()
-    }
-
-    /// Returns the doubts of all runs so far, including the allowed ones. Replaced sources and sinks raise none of their own.
-    ///
-    /// ```
-    /// # fn f(pond: &mut millpond_testkit::TestPond) {
-    /// assert_eq!(pond.tick().doubts(), []);
-    /// # }
-    /// ```
-    pub fn doubts(&self) -> Vec<RaisedDoubt> {
-        let mut all = self.doubts.clone();
-        for more in self.running.iter().flat_map(Running::doubts) {
-            match all.iter_mut().find(|known| (known.doubt, &known.place) == (more.doubt, &more.place)) {
-                Some(known) => known.count += more.count,
-                None => all.push(more),
-            }
-        }
-        all
     }
 
     /// Returns everything that the named sink has committed so far, before encoding.

@@ -42,7 +42,7 @@ enum Schedule<'a> {
 ///     Ok(())
 /// }
 ///
-/// let results = compare_schedules(pipeline, |builder| builder.edition(2), [("words", "tea"), ("words", "tea")])?;
+/// let results = compare_schedules(pipeline, |builder| builder, [("words", "tea"), ("words", "tea")])?;
 /// assert_eq!(results["out"], [("tea", 2)]);
 /// # Ok::<(), millpond::Error>(())
 /// ```

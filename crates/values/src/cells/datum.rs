@@ -24,9 +24,6 @@ pub fn datum(value: &Value<'_>, with_names: bool) -> Datum {
     to.writer.finish()
 }
 
-#[doc(hidden)]
-pub fn doubt_times(_: &Value<'_>, _: Option<&[String]>) {}
-
 struct Output {
     writer: Writer,
     with_names: bool,

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use crate::common::{
     DIRECTORY, cut, expected, flip, open, open_error, open_on, payload, payloads, segment_path, small, ten_frames,
 };
-use millpond_connector::doubt::{Doubt, Doubts};
+use millpond_connector::incidents::{Incident, Incidents};
 use millpond_wal::fs::FileSystem;
 use millpond_wal::fs::fault::{Call, EIO, Effect, FaultFileSystem, Keep};
 use millpond_wal::{ErrorKind, Log, LogOptions, OnCorruption, scan};
@@ -92,16 +92,16 @@ fn a_damaged_marker_proves_nothing() {
 
 #[test]
 fn a_failure_to_note_the_end_is_counted_and_fails_no_append() {
-    let (fs, doubts) = (FaultFileSystem::new(), Doubts::default());
-    let (log, _) = doubts.run(|| Ok(open(&fs).unwrap())).unwrap();
+    let (fs, incidents) = (FaultFileSystem::new(), Incidents::default());
+    let (log, _) = incidents.run(|| Ok(open(&fs).unwrap())).unwrap();
     log.append(1, b"noted").unwrap();
     for _ in 0..2 {
         // The first write is that of the frame.
         fs.fail(Call::Write, 2, Effect::Fail(EIO));
         log.append(1, b"durable").unwrap();
     }
-    let raised = Vec::from_iter(doubts.raised().iter().map(|raised| (raised.doubt, raised.count)));
-    assert_eq!(raised, [(Doubt::UNNOTED_LOG_END, 2)]);
+    let raised = Vec::from_iter(incidents.counted().iter().map(|raised| (raised.kind, raised.count)));
+    assert_eq!(raised, [(Incident::UnnotedLogEnd, 2)]);
 }
 
 #[test]

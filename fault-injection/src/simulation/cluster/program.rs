@@ -59,9 +59,11 @@ impl Program {
         let input = graph.source(INPUT, TopicSource::new(link, INPUT, 0..shape.partitions));
         let keyed = input.map(|record| field(&record, 0)).map(move |number| (number % shape.keys, number));
         let keyed = keyed.shuffle(shuffle);
-        let extra =
-            (self.has_extra == Some(true)).then(|| keyed.clone().map_with_state(EXTRA, count).filter(|_| false));
-        let mut results = graph.union(extra.into_iter().chain([keyed.map_with_state(counts, count)]));
+        if self.has_extra == Some(true) {
+            // A branch of its own leaves the steps of the waiting records as they are.
+            keyed.clone().map_with_state(EXTRA, count).discard();
+        }
+        let mut results = keyed.map_with_state(counts, count);
         if shape.shuffles_results {
             results = results.map(|(key, result)| (key + 1, result)).shuffle("results");
         }

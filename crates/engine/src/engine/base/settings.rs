@@ -4,7 +4,7 @@ use std::path::PathBuf;
 use std::sync::LazyLock;
 use std::time::Duration;
 
-use millpond_connector::doubt::{Doubts, Edition};
+use millpond_connector::incidents::{Incidents};
 use millpond_connector::remedy::{CALL, ON_THE_BUILDER, setting};
 use millpond_state::StateBackend;
 use millpond_wal::{LogOptions, OnCorruption};
@@ -28,7 +28,7 @@ const USUAL_MEMORY_BYTES: u64 = 1 << 20;
 #[derive(Clone, Debug)]
 pub(crate) struct Settings {
     pub(crate) application: String,
-    pub(crate) edition: Edition,
+    pub(crate) shows_keys: bool,
     pub(crate) directory: Option<PathBuf>,
     pub(crate) batch_interval: Duration,
     pub(crate) checkpoint_interval: Option<Duration>,
@@ -69,7 +69,7 @@ impl Settings {
     pub(crate) fn new(application: &str) -> Self {
         Settings {
             application: application.to_owned(),
-            edition: Edition::default(),
+            shows_keys: false,
             directory: None,
             batch_interval: Duration::from_secs(1),
             checkpoint_interval: None,
@@ -100,9 +100,9 @@ impl Settings {
         }
     }
 
-    /// Creates the doubts of a process with these settings.
-    pub(crate) fn doubts(&self) -> Doubts {
-        Doubts::new(self.edition.clone()).at(&*self.application)
+    /// Creates the counts of the incidents of a process.
+    pub(crate) fn incidents(&self) -> Incidents {
+        Incidents::default().at(&*self.application)
     }
 
     pub(crate) fn interval_ms(&self) -> u64 {
@@ -171,7 +171,6 @@ impl Settings {
     }
 
     pub(crate) fn validate(&self) -> Result<()> {
-        self.edition.validate()?;
         let check = |fine: bool, message: String| if fine { Ok(()) } else { Err(Error::configuration(message)) };
         let (interval, checkpoint) = (self.interval_ms(), self.batch_interval.as_nanos() % 1_000_000);
         check(

@@ -7,7 +7,6 @@ use std::sync::Arc;
 use millpond_console::{ClusterMember, Console, Level, Overview, Server, Verdict};
 
 use super::running::RunningCluster;
-use crate::engine::context::console::shown_doubts;
 use millpond_connector::error::Result;
 
 struct Shown(RunningCluster);
@@ -22,8 +21,7 @@ impl ClusterMember for Shown {
             _ => Level::Bad,
         };
         Overview {
-            verdict: Verdict { level, sentence: status.verdict(), ..Verdict::default() }
-                .with_doubts(&shown_doubts(self.0.doubts())),
+            verdict: Verdict { level, sentence: status.verdict(), ..Verdict::default() },
             tables: status.tables().into(),
             application: status.application,
         }

@@ -24,7 +24,7 @@ use crate::stream::{Fingerprint, Graph, GraphParts, Home, Readable, Replace};
 use crate::testing::TestHooks;
 use millpond_connector::clock::{Clock, SystemClock};
 use millpond_connector::cluster::{ClusterStorage, IntoClusterStorage, MemberSettings, SHARDS, TaskStorage};
-use millpond_connector::doubt::Doubts;
+use millpond_connector::incidents::Incidents;
 use millpond_connector::error::{Error, Result};
 
 use millpond_connector::remedy::{CALL, setting};
@@ -198,7 +198,7 @@ impl Builder<InCluster> {
             ..
         } = self;
         let storage = storage?;
-        let doubts = settings.doubts();
+        let incidents = settings.incidents();
         settings.validate()?;
         directory::path_of(&settings)?;
         let (count, shards) = (storage.count, u32::from(SHARDS));
@@ -235,7 +235,7 @@ impl Builder<InCluster> {
         }
         let mut resources = Resources { throttle: self.resources.throttle, ..Resources::shared(&settings)? };
         resources.throttle.check()?;
-        resources.doubts = Some(doubts.clone());
+        resources.incidents = Some(incidents.clone());
         resources.handover_timeout = storage.member.handover_timeout;
         resources.has_copies = storage.member.followers > 0 || storage.member.standbys > 0;
         let predecessor = predecessor.map(|(id, before)| before.map(|before| (id, before))).transpose()?;
@@ -277,7 +277,7 @@ impl Builder<InCluster> {
         let sinks = predecessor.is_some().then(|| tasks.describe_for(count));
         // Reports what is wrong with the pipeline here, and not on a thread of its first task.
         let (mut settings, storage) = tasks.settings_of(tasks.storage.only.as_ref().map_or(0, |only| only.start));
-        let parts = described(&mut settings, &doubts, Some(&storage), Replace::default(), Box::new(&*tasks.describe))?;
+        let parts = described(&mut settings, &incidents, Some(&storage), Replace::default(), Box::new(&*tasks.describe))?;
         let MemberSettings { followers, standbys, directory_retention, .. } = tasks.storage.member;
         let obstacle = obstacle_to_following(&parts);
         if let Some(obstacle) = obstacle.as_ref().filter(|_| followers > 0) {
@@ -373,7 +373,7 @@ impl Tasks {
     fn describe_for(&self, count: u32) -> Result<GraphParts> {
         let storage = ClusterStorage { count, ..self.storage.clone() }.of_task(&self.settings.application, 0);
         let (mut settings, describe) = (self.settings.clone(), Box::new(&*self.describe));
-        described(&mut settings, &Doubts::default(), Some(&storage), Replace::default(), describe)
+        described(&mut settings, &Incidents::default(), Some(&storage), Replace::default(), describe)
     }
 
     pub(super) fn settings_of(&self, number: u32) -> (Settings, TaskStorage) {

@@ -118,13 +118,13 @@ impl RunningCluster {
         let stored = Checkpoints::new(&storage.checkpoints).find(&name)?.manifest;
         let manifest = Manifest::decode(&stored.meta)?;
         let describe = |routes: &Routes| {
-            let (mut settings, doubts) =
-                (settings.clone(), tasks.resources.doubts.clone().unwrap_or_default().of_task());
+            let (mut settings, incidents) =
+                (settings.clone(), tasks.resources.incidents.clone().unwrap_or_default().of_task());
             let describe = Box::new(|graph: &Graph<'_>| {
                 graph.set_first_names(&routes.first_names);
                 (tasks.describe)(graph)
             });
-            described(&mut settings, &doubts, Some(&storage), Replace::default(), describe)
+            described(&mut settings, &incidents, Some(&storage), Replace::default(), describe)
                 .map(|parts| (settings, parts))
         };
         let (mut routes, (mut settings, mut parts)) = (Routes::stored(&manifest)?, describe(&Routes::default())?);

@@ -14,7 +14,6 @@ use crate::engine::task::control::{Control, Goal, ProcessLinks};
 use crate::engine::task::heartbeat::ATTEMPT;
 use crate::fork::ForkMutex;
 use crate::pending::EndWaiters;
-use millpond_connector::doubt::{Doubts, RaisedDoubt};
 use millpond_connector::error::{Error, ErrorKind, Result};
 
 /// A handle to the share that this process has of an application in a cluster. Clones refer to the same process.
@@ -168,17 +167,6 @@ impl RunningCluster {
     pub fn prometheus(&self) -> String {
         let pages: Vec<String> = self.tasks().values().map(Running::prometheus).collect();
         crate::metrics::merge_pages(&pages) + &self.status().prometheus()
-    }
-
-    /// Returns the doubts of all tasks that this process has run, including the allowed ones.
-    ///
-    /// ```
-    /// # fn f(running: &millpond::RunningCluster) {
-    /// assert!(running.doubts().iter().all(|raised| raised.is_allowed));
-    /// # }
-    /// ```
-    pub fn doubts(&self) -> Vec<RaisedDoubt> {
-        self.0.tasks.resources.doubts.iter().flat_map(Doubts::raised).collect()
     }
 
     /// Lets the processes try a [parked](crate::TaskStatus::parked) task again, for example after they have got more memory. Waits up

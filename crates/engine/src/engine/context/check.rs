@@ -33,9 +33,9 @@ pub(crate) fn needs(
     storage: Option<&TaskStorage>,
     describe: DescribeOnce<'_>,
 ) -> Result<Needs> {
-    let doubts = settings.doubts();
-    doubts.run(|| settings.validate())?;
-    let (parts, mut needs) = (described(&mut settings, &doubts, storage, Replace::default(), describe)?, Vec::new());
+    let incidents = settings.incidents();
+    settings.validate()?;
+    let (parts, mut needs) = (described(&mut settings, &incidents, storage, Replace::default(), describe)?, Vec::new());
     let id = storage.map_or(settings.application, |storage| storage.task.id());
     for source in &parts.sources {
         needs.extend(source.needs(&id).map_err(|error| error.context(format!("source `{}`", source.name())))?);

@@ -4,11 +4,11 @@ pub(crate) mod builder;
 pub(crate) mod check;
 #[cfg(feature = "console")]
 pub(crate) mod console;
-mod edition;
 pub(crate) mod exit;
 mod futures;
 pub(crate) mod live_state;
-pub(crate) mod running;
+pub(crate) mod privacy;
+mod running;
 pub(crate) mod signals;
 mod store;
 pub(crate) mod supervisor;
@@ -41,7 +41,7 @@ use console::ConsoleSettings;
 use live_state::{Links, Queue};
 use millpond_connector::clock::SystemClock;
 use millpond_connector::cluster::{Peers, Task, TaskStorage};
-use millpond_connector::doubt::Doubts;
+use millpond_connector::incidents::Incidents;
 use millpond_connector::error::{Error, ErrorKind, Result};
 use millpond_connector::guard::Place;
 use millpond_connector::log::BatchLog;
@@ -123,15 +123,15 @@ impl Builder {
         #[cfg(feature = "console")]
         let console = self.console;
         let Builder { mut settings, clock, mut hooks, listeners, runtime, mut resources, .. } = self;
-        let doubts = resources.doubts.as_ref().map_or_else(|| settings.doubts(), Doubts::of_task);
-        doubts.run(|| settings.validate())?;
+        let incidents = resources.incidents.as_ref().map_or_else(|| settings.incidents(), Incidents::of_task);
+        settings.validate()?;
         let replace_log = hooks.log.take();
         // The directory of a task is a cache, and another machine may have room for it.
         let has_limit = resources.storage.is_some() || !resources.waits(&settings);
         settings.full_disk_wait = hooks.full_disk_wait.or(has_limit.then_some(FULL_DISK_WAIT));
         settings.unsaved_limit = hooks.unsaved_limit.unwrap_or(settings.unsaved_limit);
         let (storage, predecessor) = (resources.storage.as_ref(), resources.predecessor.as_deref());
-        let mut parts = described(&mut settings, &doubts, storage, Replace::of(hooks), describe)?;
+        let mut parts = described(&mut settings, &incidents, storage, Replace::of(hooks), describe)?;
         let own = storage.map(|storage| (storage.task.application.as_str(), storage.task.count));
         parts.shared_by_sinks.get::<Peers>().set(own.into_iter().chain(predecessor.map(|before| before.size())));
         if resources.store.is_some() {
@@ -184,7 +184,7 @@ impl Builder {
         parts.cadence.sees_empty |= !listeners.is_empty();
         parts.cadence.is_regular |= !listeners.is_empty();
         listeners.into_iter().try_for_each(|(name, listener)| bus.add(name, listener))?;
-        let metrics = Arc::new(Metrics::new(&settings.application, doubts));
+        let metrics = Arc::new(Metrics::new(&settings.application, incidents));
         metrics.describe(
             &parts.named,
             clock.now_ms(),
@@ -223,7 +223,7 @@ impl Builder {
 /// Has a program describe its pipeline, and checks it.
 pub(crate) fn described(
     settings: &mut Settings,
-    doubts: &Doubts,
+    incidents: &Incidents,
     storage: Option<&TaskStorage>,
     replace: Replace,
     describe: DescribeOnce<'_>,
@@ -232,8 +232,8 @@ pub(crate) fn described(
     if settings.accept_changed_program {
         graph.accept_change();
     }
-    let mut parts = doubts.run(|| describe(&graph).and_then(|()| graph.finish()))?;
-    parts.doubts = doubts.clone();
+    let mut parts = incidents.run(|| describe(&graph).and_then(|()| graph.finish()))?;
+    parts.incidents = incidents.clone();
     if parts.accepts_change() {
         parts.sources.iter_mut().for_each(|source| source.expect_use(Use::AcceptedChange));
     }

@@ -119,8 +119,8 @@ impl Driver {
         };
         let is_fixed = self.is_fixed(batch);
         let legacy = plan.earlier.as_ref().map_or_else(|| Legacy::none().clone(), |earlier| earlier.legacy(is_fixed));
-        let doubts = self.reporting.observer.metrics().doubts.clone();
-        let (read, raised) = doubts.watch(|| self.inputs.read(plan));
+        let incidents = self.reporting.observer.metrics().incidents.clone();
+        let (read, raised) = incidents.watch(|| self.inputs.read(plan));
         let (inputs, empty) = read?;
         let (incarnation, store) = (self.mailbox.incarnation, self.state.store()?);
         let elapsed_ms = plan.elapsed_ms.unwrap_or(times.interval_ms);
@@ -138,7 +138,7 @@ impl Driver {
             may_skip,
             is_fixed,
             legacy,
-            doubts,
+            incidents,
             raised,
             inputs,
             empty,

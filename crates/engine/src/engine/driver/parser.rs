@@ -22,6 +22,6 @@ impl Driver {
             }
         }
         let Some(settle) = &parts.on_input_rules else { return Ok(()) };
-        parts.doubts.run(|| settle(self.journal.manifest.parser.unwrap_or(PARSER), true))
+        settle(self.journal.manifest.parser.unwrap_or(PARSER), true)
     }
 }

@@ -13,7 +13,7 @@ use crate::engine::task::join::Joining;
 use crate::engine::task::throttle::Throttle;
 use crate::exec::Pool;
 use millpond_connector::cluster::TaskStorage;
-use millpond_connector::doubt::Doubts;
+use millpond_connector::incidents::Incidents;
 use millpond_connector::error::Result;
 use millpond_connector::files::FileStore;
 
@@ -35,7 +35,7 @@ pub(crate) struct Resources {
     /// The application that this one continues with other tasks.
     pub(crate) predecessor: Option<Arc<Predecessor>>,
     /// Those of the whole process.
-    pub(crate) doubts: Option<Doubts>,
+    pub(crate) incidents: Option<Incidents>,
     /// What the process wants of the task. Each task has its own.
     pub(crate) control: Arc<Control>,
     /// Where the task keeps what outlives this machine.

@@ -81,7 +81,7 @@ impl Opened {
         let since = runtime.now();
         fail::fail_point!("recovery-checkpoint-found");
         let (mut journal, found) =
-            parts.doubts.run(|| Journal::read(log, manifest, &parts, &settings, &directory, task_traces, &runtime))?;
+            parts.incidents.run(|| Journal::read(log, manifest, &parts, &settings, &directory, task_traces, &runtime))?;
         journal.run = resources.control.with_version(parts.run.unwrap_or(journal.run));
         let Found { introduced, unplanned, saved_records } = found;
         let manifest = &journal.manifest;

@@ -8,7 +8,7 @@ use crossbeam_channel::Sender;
 use super::orders::{Order, OrderQueue, Saving, Waiting};
 use crate::engine::base::actor::{Runtime, Worker};
 use crate::engine::base::settings::Settings;
-use millpond_connector::doubt::Doubts;
+use millpond_connector::incidents::Incidents;
 use millpond_connector::error::{Error, ErrorKind, Result};
 use millpond_connector::guard::{Place, UserCode};
 use millpond_connector::sink::{Cursor, Records, Sink, SinkStart, SourcePositions};
@@ -65,7 +65,7 @@ pub(crate) struct NamedSink {
     /// How long it has worked since its last commit.
     pub(crate) busy: Duration,
     pub(crate) at_work: AtWork,
-    pub(crate) doubts: Doubts,
+    pub(crate) incidents: Incidents,
 }
 
 pub(crate) struct Committer {
@@ -137,7 +137,7 @@ pub(crate) fn has_died() -> Error {
 
 impl NamedSink {
     fn call<R>(&mut self, place: Place, run: impl FnOnce(&mut dyn Sink) -> Result<R>) -> Result<R> {
-        let call = || self.doubts.at(self.name.clone()).run(|| self.sink.call(place, |sink| run(&mut **sink))?);
+        let call = || self.incidents.at(self.name.clone()).run(|| self.sink.call(place, |sink| run(&mut **sink))?);
         let outcome = self.at_work.during(self.name.clone(), call);
         outcome.map_err(|error| {
             error.limited(self.sink.ask(Place::SinkDescribe, |sink| sink.has_time_limit()).unwrap_or(true))

@@ -11,7 +11,7 @@ use crate::listen::{
 };
 use crate::rate::{Backpressure, RateController};
 use crate::stream::AnySource;
-use millpond_connector::doubt::RaisedDoubt;
+use millpond_connector::incidents::Counted;
 use millpond_connector::error::{Error, Result};
 use millpond_connector::log::BatchPlan;
 use millpond_connector::printable;
@@ -150,10 +150,10 @@ impl Observer {
     }
 
     /// Counts the incidents of a batch, unless a recovery has computed it again.
-    pub(crate) fn raised(&mut self, batch: BatchTime, raised: Vec<RaisedDoubt>) {
+    pub(crate) fn raised(&mut self, batch: BatchTime, raised: Vec<Counted>) {
         if self.counted < Some(batch) {
             self.counted = Some(batch);
-            self.metrics.doubts.keep(raised);
+            self.metrics.incidents.keep(raised);
         }
     }
 

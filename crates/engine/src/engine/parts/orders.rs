@@ -213,7 +213,7 @@ mod tests {
             begun: None,
             busy: std::time::Duration::ZERO,
             at_work: AtWork::default(),
-            doubts: Default::default(),
+            incidents: Default::default(),
         };
         let settings = Settings::new("test");
         let limit_bytes = settings.limits.output as usize;

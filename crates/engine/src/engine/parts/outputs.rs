@@ -12,7 +12,7 @@ use crate::engine::base::rules::Stored;
 use crate::engine::base::settings::Settings;
 use crate::engine::stored::refusals::SINK;
 use crate::stream::{Epoch, GraphParts, OutputTarget, SinkEntry};
-use millpond_connector::doubt::{Doubt, Doubts};
+use millpond_connector::incidents::{Incident, Incidents};
 use millpond_connector::error::Result;
 use millpond_connector::guard::Place;
 use millpond_connector::log::BatchPlan;
@@ -23,7 +23,7 @@ use millpond_connector::time::BatchTime;
 const LEAST_PIECE_BYTES: usize = 2 << 20;
 
 pub(crate) struct Outputs {
-    doubts: Doubts,
+    incidents: Incidents,
     pub(crate) sinks: Vec<SinkInfo>,
     pub(crate) committer: Committer,
     /// Data shared by the sinks, kept across recoveries.
@@ -102,7 +102,7 @@ impl SinkInfo {
         let at_work = at_work.clone();
         Ok((
             info,
-            NamedSink { name, sink, shares, begun: None, busy: Duration::ZERO, at_work, doubts: parts.doubts.clone() },
+            NamedSink { name, sink, shares, begun: None, busy: Duration::ZERO, at_work, incidents: parts.incidents.clone() },
         ))
     }
 
@@ -141,7 +141,7 @@ impl Outputs {
         let report = move |outcome| reporter.send(Message::Outcome(outcome));
         let committer = Committer::start(runtime, named, settings, report)?;
         Ok(Outputs {
-            doubts: parts.doubts.clone(),
+            incidents: parts.incidents.clone(),
             sinks,
             committer,
             shared: parts.shared_by_sinks.clone(),
@@ -208,7 +208,7 @@ impl Outputs {
                 let detail = format!(
                     "replayed output differs from committed output of batch {batch}, which stays as it is: the sink follows a model whose results depend on the CPU"
                 );
-                self.doubts.at(sink.name.clone()).note(Doubt::REPLAY_ON_OTHER_CPU, 1, detail);
+                self.incidents.at(sink.name.clone()).note(Incident::ReplayOnOtherCpu, 1, detail);
                 sink.chain = cursor.digest;
             } else {
                 stored.check_digest(&sink.name, cursor, sink.chain)?;

@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 use crate::engine::stored::fit::open_operators;
 use crate::exec::Trial;
 use crossbeam_channel::{Receiver, Sender};
-use millpond_connector::doubt::Doubts;
+use millpond_connector::incidents::Incidents;
 use millpond_state::{Frozen, SnapshotStore, StateStore};
 
 use super::accumulator_totals::Totals;
@@ -34,7 +34,7 @@ const SAVE_LIMIT: Duration = Duration::from_secs(1);
 pub(crate) struct ProgramState {
     pub(crate) directory: Directory,
     operators: Vec<Arc<dyn AnyOperator>>,
-    doubts: Doubts,
+    incidents: Incidents,
     pub(crate) totals: Totals,
     store: Option<StateStore>,
     /// Size of the newest checkpoint's files.
@@ -89,7 +89,7 @@ impl ProgramState {
         Ok(ProgramState {
             directory,
             operators: std::mem::take(&mut parts.operators),
-            doubts: parts.doubts.clone(),
+            incidents: parts.incidents.clone(),
             totals: Totals::new(parts.accumulators.clone().into(), &manifest.accumulators),
             store: None,
             stored_bytes: 0,
@@ -109,7 +109,7 @@ impl ProgramState {
     /// Opens the state of the newest checkpoint, which must be that of `batch`. Operators in `renamed`, pairs of old and
     /// new name, keep their state.
     pub(crate) fn open(&mut self, batch: BatchTime, renamed: &[(String, String)]) -> Result<()> {
-        self.doubts.clone().run(|| self.open_operators(batch, renamed))
+        self.incidents.clone().run(|| self.open_operators(batch, renamed))
     }
 
     fn open_operators(&mut self, batch: BatchTime, renamed: &[(String, String)]) -> Result<()> {

@@ -5,7 +5,7 @@ use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
 use crossbeam_channel::Sender;
-use millpond_connector::doubt::{Doubts, RaisedDoubt};
+use millpond_connector::incidents::{Incidents, Counted};
 use millpond_state::{Frozen, StateStore};
 
 use super::mailbox::Message;
@@ -63,9 +63,9 @@ pub(crate) struct Job {
     /// A reader may have seen its results.
     pub(crate) is_fixed: bool,
     pub(crate) legacy: Arc<millpond_connector::Legacy>,
-    pub(crate) doubts: Doubts,
+    pub(crate) incidents: Incidents,
     /// What the sources have raised when they read the plan.
-    pub(crate) raised: Vec<RaisedDoubt>,
+    pub(crate) raised: Vec<Counted>,
     pub(crate) inputs: Vec<Input>,
     /// Inputs for a batch without records.
     pub(crate) empty: Vec<Input>,
@@ -151,7 +151,7 @@ impl BatchRunner {
         let mut executor = Executor::new(pool, settings.task_attempts);
         executor.has_accumulators = !parts.accumulators.is_empty();
         executor.speculation = settings.speculation;
-        executor.reports = Arc::new(TaskReports::new(parts.outside.signals.watch.clone(), parts.shared_by_sinks.get()));
+        executor.reports = Arc::new(TaskReports::new(parts.outside.signals.watch.clone(), parts.shared_by_sinks.get(), settings.shows_keys));
         Ok(BatchRunner {
             before_outputs: std::mem::take(&mut parts.before_outputs),
             outputs: std::mem::take(&mut parts.outputs),
@@ -211,7 +211,7 @@ impl BatchRunner {
             may_skip,
             is_fixed,
             legacy,
-            doubts,
+            incidents,
             raised,
             inputs,
             empty,
@@ -229,9 +229,9 @@ impl BatchRunner {
         self.executor.reports.on_failure(trial, &self.hidden);
         // Dropping the batch's data can run user code too, so it happens inside.
         let compute = || {
-            let doubts = Doubts::here();
-            doubts.keep(raised);
-            self.executor.reports.count_with(doubts);
+            let incidents = Incidents::here();
+            incidents.keep(raised);
+            self.executor.reports.count_with(incidents);
             // Listeners get one event for the whole range, with its last time.
             let listener_clock = listener_clock.map(|listener_clock| (listener_clock, times.last));
             caught(|| {
@@ -246,7 +246,7 @@ impl BatchRunner {
             }
             Ok(())
         };
-        let (outcome, raised) = self.executor.reports.watch.during(times.last, || doubts.watch(compute));
+        let (outcome, raised) = self.executor.reports.watch.during(times.last, || incidents.watch(compute));
         store.computed(times.last.as_ms());
         let mut reported = self.executor.reports.take();
         reported.raised = raised;

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use millpond_connector::Inherited;
-use millpond_connector::doubt::Doubts;
+use millpond_connector::incidents::Incidents;
 use millpond_connector::error::{Error, ErrorKind, Result};
 use millpond_connector::guard::{self, Place};
 use millpond_connector::remedy::ON_THE_BUILDER;
@@ -42,7 +42,7 @@ pub(crate) fn open_operators(
         }
     }
     for operator in operators {
-        Doubts::enter(&operator.name().split('/').next().unwrap_or_default().into());
+        Incidents::enter(&operator.name().split('/').next().unwrap_or_default().into());
         // This may migrate stored values.
         let opened = guard::call(Place::OpenState, || operator.open(store));
         opened.map_err(|error| error.context(format!("operator `{}`", operator.name())))??;
@@ -98,7 +98,7 @@ pub(crate) fn check_program(
     let undone = manifest.undo_additions(BatchTime::default());
     check_backend(stored, settings, &format!("{PLACE} has"))?;
     partitions_of(stored.partitions as usize, settings, &format!("{PLACE} has"))?;
-    parts.doubts.run(|| apply_program(&mut manifest, &mut LogState::default(), parts, settings))?;
+    parts.incidents.run(|| apply_program(&mut manifest, &mut LogState::default(), parts, settings))?;
     check_types(stored, parts, settings, directory)?
         .iter()
         .try_for_each(|left| check_removable(left, settings, &undone, PLACE))?;
@@ -111,7 +111,7 @@ pub(crate) fn check_sources(manifest: &Manifest, parts: &GraphParts) -> Result<(
     for source in parts.sources.iter().filter(|source| !is_shuffle(source.name(), parts)) {
         let (name, positions) = (source.name(), manifest.positions_of(source.name()).map_or(&[][..], Vec::as_slice));
         // The start counts the incidents.
-        let (checked, _) = parts.doubts.at(name.clone()).watch(|| source.check_start(positions));
+        let (checked, _) = parts.incidents.at(name.clone()).watch(|| source.check_start(positions));
         checked.map_err(|error| error.context(format!("source `{name}`")))?;
     }
     Ok(())
@@ -147,9 +147,9 @@ pub(crate) fn sink_start(
 }
 
 /// Reads the cursor of a sink before the start, which counts the incidents.
-pub(crate) fn read_cursor(entry: &mut SinkEntry, start: &SinkStart, doubts: &Doubts) -> Result<Option<Cursor>> {
+pub(crate) fn read_cursor(entry: &mut SinkEntry, start: &SinkStart, incidents: &Incidents) -> Result<Option<Cursor>> {
     let read = || entry.sink.call(Place::SinkReadCursor, |sink| sink.read_cursor(start))?;
-    let (cursor, _) = doubts.at(&*start.name).watch(read);
+    let (cursor, _) = incidents.at(&*start.name).watch(read);
     cursor.map_err(|error| error.context(format!("sink `{}`", start.name)))
 }
 
@@ -169,7 +169,7 @@ pub(crate) fn check_types(
     let store =
         StateStore::open(&scratch, None, StoreOptions { backend: StateBackend::Memory, ..StoreOptions::default() })?;
     stored.operators.iter().try_for_each(|record| store.declare(record))?;
-    let opened = parts.doubts.run(|| open_operators(&store, &parts.operators, &settings.renamed));
+    let opened = parts.incidents.run(|| open_operators(&store, &parts.operators, &settings.renamed));
     let left = opened.map(|()| store.unopened_operators());
     parts.operators.iter().for_each(|operator| operator.close());
     drop(store);

@@ -9,7 +9,7 @@ use crate::exec::{Stage, Task};
 use crate::rdd::{Bucket, Compute, Feed, Key, KeyedExchange, Out, Value, in_chunks};
 use crate::stream::state::look_up;
 use millpond_connector::codec;
-use millpond_connector::doubt::{Doubt, Doubts};
+use millpond_connector::incidents::{Incident, Incidents};
 use millpond_connector::error::{Error, Result};
 use millpond_connector::source::chunk_len;
 
@@ -108,8 +108,8 @@ impl<K: Key, R: Value> Compute<(u64, (K, Version<R>))> for Versions<K, R> {
 }
 
 pub(in crate::stream) fn count_unmatched(table: &Arc<str>, count: u64) {
-    Doubts::here().at(table.clone()).note(
-        Doubt::UNMATCHED_RECORDS,
+    Incidents::here().at(table.clone()).note(
+        Incident::UnmatchedRecords,
         count,
         "join_table drops records whose keys have no row",
     );

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use millpond_connector::Legacy;
-use millpond_connector::doubt::{Doubt, Doubts};
+use millpond_connector::incidents::{Incident, Incidents};
 use millpond_connector::error::Result;
 use millpond_state::{Operator, PartitionGuard};
 
@@ -190,7 +190,7 @@ impl Inputs {
         let settings = source.settings.in_batch(operator, &self.legacy);
         if mark.advance(guards, settings, self.in_silence, reading, batch.as_ms(), &self.legacy).is_some() {
             let detail = "records are so far ahead of those after them that they do not advance the watermark";
-            Doubts::here().at(operator.clone()).note(Doubt::WRONG_CLOCK, 1, detail);
+            Incidents::here().at(operator.clone()).note(Incident::WrongClock, 1, detail);
         }
         guards
     }

@@ -73,7 +73,7 @@ use crate::exec::Task;
 use crate::rdd::{Compute, Feed, Out, Rdd};
 use inputs::{InputKind, Origin};
 use late::Lates;
-use millpond_connector::doubt::{Doubt, Doubts};
+use millpond_connector::incidents::{Incident, Incidents};
 use millpond_connector::error::{BoxError, Result};
 use millpond_connector::source::Division;
 use neighbours::Times;
@@ -216,7 +216,7 @@ impl<T: Send + 'static, F: Fn(&T) -> u64 + Send + Sync> Compute<(u64, T)> for Ti
         times.unit = unit;
         self.reading.note(partition, times);
         let detail = "records are so far ahead of their batch that they do not advance the watermark";
-        Doubts::here().at(self.label.clone()).note(Doubt::WRONG_CLOCK, ahead, detail);
+        Incidents::here().at(self.label.clone()).note(Incident::WrongClock, ahead, detail);
         Ok(())
     }
 }

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
-use millpond_connector::doubt::{Doubt, Doubts};
+use millpond_connector::incidents::{Incident, Incidents};
 use millpond_connector::error::Result;
 use millpond_connector::{Legacy, controls};
 use millpond_state::{Operator, PartitionGuard, Slot};
@@ -98,7 +98,7 @@ impl EventBatch {
         let operator = self.lates.operator.clone();
         if late > 0 && !self.lates.are_split() {
             let detail = self.inputs.describe_late(behind_ms, late_by_pacing);
-            Doubts::here().at(operator.clone()).note(Doubt::LATE_RECORDS, late, detail);
+            Incidents::here().at(operator.clone()).note(Incident::LateRecords, late, detail);
         }
         let held_back_by = if self.table_ms.is_some() && self.table_ms < pass.advanced.watermark_ms {
             Some("its table".into())

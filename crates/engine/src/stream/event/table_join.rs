@@ -4,7 +4,7 @@
 
 use std::sync::Arc;
 
-use millpond_connector::doubt::{Doubt, Doubts};
+use millpond_connector::incidents::{Incident, Incidents};
 use millpond_connector::error::{Error, Result};
 use serde::{Deserialize, Serialize};
 
@@ -215,7 +215,7 @@ impl<V: Value, R: Value> Rules<Side<V, Version<R>>> for AtItsTime {
                     last.filter(|last| self.is_ordered && last.1.is_none()).map_or(time_ms, |last| last.0.max(time_ms));
                 if time_ms < joined_ms {
                     let detail = format!("a row arrives when the join is {} ms past its time", joined_ms - time_ms);
-                    Doubts::here().at(self.table.clone()).note(Doubt::LATE_VERSION, 1, detail);
+                    Incidents::here().at(self.table.clone()).note(Incident::LateVersion, 1, detail);
                 }
                 let from_ms = if is_copy && state.rows.is_empty() { 0 } else { time_ms };
                 Timeline::new(&mut state.rows, &mut call.first).add((from_ms, row));

@@ -9,7 +9,7 @@ use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant, SystemTime};
 
-use millpond_connector::doubt::Doubt;
+use millpond_connector::incidents::Incident;
 use millpond_connector::remedy::option;
 use millpond_connector::source::OwnedRecord;
 use millpond_connector::{Error, Result};
@@ -309,7 +309,7 @@ impl Capture<'_> {
             let setting = option("transaction_limit_bytes", limit);
             let what =
                 format!("the transaction at {} exceeds {setting}, and is divided among batches", transaction.commit);
-            self.handle.doubts().note(Doubt::DIVIDED_TRANSACTION, 1, what);
+            self.handle.incidents().note(Incident::DividedTransaction, 1, what);
         }
         self.group.store(transaction.is_divided)
     }

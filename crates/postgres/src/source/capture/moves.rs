@@ -6,7 +6,8 @@
 use std::time::Instant;
 
 use millpond_connector::remedy::option;
-use millpond_connector::{Doubt, Error, ErrorKind, Result};
+use millpond_connector::{Error, ErrorKind, Result};
+use millpond_connector::incidents::Incident;
 
 use super::ahead::Fact;
 use super::{ACKNOWLEDGE_INTERVAL, Capture};
@@ -44,7 +45,7 @@ impl Capture<'_> {
              newer. Set REPLICA IDENTITY FULL",
             table.label
         );
-        self.handle.doubts().note(Doubt::MOVED_ROW_VALUE, 1, detail);
+        self.handle.incidents().note(Incident::MovedRowValue, 1, detail);
         complete(&row, &present)
     }
 

@@ -7,7 +7,6 @@ use std::fmt;
 use std::net::{SocketAddr, ToSocketAddrs};
 use std::sync::Arc;
 
-use millpond_connector::doubt::RaisedDoubt;
 use millpond_console::{Access, Console, Request, Response, Server};
 
 use self::problems::Problems;
@@ -172,14 +171,3 @@ impl Running {
     }
 }
 
-pub(crate) fn shown_doubts(raised: Vec<RaisedDoubt>) -> Vec<millpond_console::ShownDoubt> {
-    let shown = |RaisedDoubt { doubt, place, count, detail, remedy, is_allowed, .. }| millpond_console::ShownDoubt {
-        name: doubt.name().into(),
-        place,
-        count,
-        detail,
-        remedy,
-        is_allowed,
-    };
-    raised.into_iter().map(shown).collect()
-}

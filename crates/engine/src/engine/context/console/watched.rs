@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use millpond_console::{
     Application, Batch, Busy, Checkpoint, Cursors, EventTime, Memory, NotableKey, Partition, PassedOverFiles, Phase,
-    Role, ShownDoubt, Stage, Start, StateOfOperator, Status, Wait,
+    Role, ShownIncident, Stage, Start, StateOfOperator, Status, Wait,
 };
 
 use super::Problems;
@@ -16,6 +16,7 @@ use crate::listen::{BatchInfo, OperatorInfo, ProgressTracker};
 use crate::metrics::Metrics;
 use crate::stream::PartInfo;
 use millpond_connector::clock::Clock;
+use millpond_connector::incidents::Counted;
 use millpond_connector::source::{PassedOver, without_record};
 
 /// Number of batches on the page.
@@ -32,6 +33,7 @@ pub(super) struct Watched {
     batch_interval_ms: u64,
     memory_limit_bytes: u64,
     threads: usize,
+    shows_keys: bool,
     started_ms: u64,
     stages: Vec<Stage>,
     status: Arc<status::Status>,
@@ -59,6 +61,7 @@ impl Watched {
             batch_interval_ms: settings.interval_ms(),
             memory_limit_bytes: settings.limits.state,
             threads: settings.threads(),
+            shows_keys: settings.shows_keys,
             started_ms: running.clock.now_ms(),
             stages: running.graph().iter().map(stage).collect(),
             status: running.status.clone(),
@@ -153,15 +156,22 @@ impl Application for Watched {
     fn notable_keys(&self) -> Vec<NotableKey> {
         let shown = |found: &millpond_state::NotableKey| NotableKey {
             operator: found.operator.clone(),
-            key: found.key.clone(),
+            key: if self.shows_keys { found.key.clone() } else { "(not shown)".into() },
             amount: found.amount,
             unit: format!("{:?}", found.measure).to_lowercase(),
         };
         self.status.read().stored.iter().flat_map(|state| &state.notable).map(shown).collect()
     }
 
-    fn doubts(&self) -> Vec<ShownDoubt> {
-        super::shown_doubts(self.metrics.doubts.raised())
+    fn incidents(&self) -> Vec<ShownIncident> {
+        let shown = |Counted { kind, place, count, detail }| ShownIncident {
+            name: kind.name().into(),
+            place,
+            count,
+            detail,
+            remedy: kind.remedy().into(),
+        };
+        self.metrics.incidents.counted().into_iter().map(shown).collect()
     }
 
     fn hang(&self) -> Option<String> {

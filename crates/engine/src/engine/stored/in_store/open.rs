@@ -189,7 +189,7 @@ impl<'a> Opening<'a> {
                 buffer_bytes: self.settings.limits.output,
                 ..fit::sink_start(&entry.name, &self.settings.application, stored, self.path, &parts.shared_by_sinks)
             };
-            fit::read_cursor(entry, &start, &parts.doubts)?;
+            fit::read_cursor(entry, &start, &parts.incidents)?;
         }
         Ok(())
     }

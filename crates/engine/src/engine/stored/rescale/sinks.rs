@@ -4,7 +4,7 @@ use std::path::Path;
 use std::sync::{Arc, PoisonError};
 
 use millpond_connector::cluster::Task;
-use millpond_connector::doubt::Doubts;
+use millpond_connector::incidents::Incidents;
 use millpond_connector::error::{Error, Result};
 use millpond_connector::guard::Place;
 use millpond_connector::sink::Shared;
@@ -19,13 +19,13 @@ pub(crate) struct NewSinks {
     task: Task,
     entries: Vec<SinkEntry>,
     shared: Arc<Shared>,
-    doubts: Doubts,
+    incidents: Incidents,
 }
 
 impl NewSinks {
     pub(crate) fn take(task: &Task, parts: &mut GraphParts) -> Self {
-        let (entries, doubts) = (std::mem::take(&mut parts.sinks), parts.doubts.clone());
-        NewSinks { task: task.clone(), entries, shared: parts.shared_by_sinks.clone(), doubts }
+        let (entries, incidents) = (std::mem::take(&mut parts.sinks), parts.incidents.clone());
+        NewSinks { task: task.clone(), entries, shared: parts.shared_by_sinks.clone(), incidents }
     }
 
     /// Fails if a sink would refuse the start of its task, or has a cursor whose deployment is not `is_own`. Otherwise closes them.
@@ -33,7 +33,7 @@ impl NewSinks {
         for entry in &mut self.entries {
             let name = entry.name.clone();
             let start = fit::sink_start(&name, &self.task.id(), stored, scratch, &self.shared);
-            let cursor = fit::read_cursor(entry, &start, &self.doubts)?;
+            let cursor = fit::read_cursor(entry, &start, &self.incidents)?;
             if cursor.is_some_and(|cursor| !is_own(cursor.deployment)) {
                 return Err(Error::configuration(format!(
                     "sink `{name}` has the output of another application, and this one is new to its sinks. Give it a place of its own, \

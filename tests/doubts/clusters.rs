@@ -1,1 +1,0 @@
-//! The doubts of clusters and of replays.
