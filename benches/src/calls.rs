@@ -73,7 +73,7 @@ fn copy(place: &Path, records: u64, operator: Operator<'_>) -> Result<Used, Fail
     let (counts, counted) = channel();
     let context =
         StreamingContext::builder("calls").directory(pond).batch_interval(milliseconds(250)).open(|graph| {
-            let payments = graph.source("payments", FileSource::directory(&input).existing_files(true).json());
+            let payments = graph.source("payments", FileSource::directory(&input).json());
             operator(payments)
                 .try_map_chunks(move |chunk| counts.send(chunk.len() as u64).map(|()| chunk))
                 .sink("out", FileSink::json(output));

@@ -60,7 +60,7 @@ pub(crate) fn run(options: &Options, place: &Path) -> Result<Report, Failure> {
     let (counts, counted) = channel();
     let builder = StreamingContext::builder("csv").directory(place.join("pond"));
     let context = builder.batch_interval(Duration::from_millis(100)).open(|graph| {
-        let orders = graph.source("orders", FileSource::directory(&input).existing_files(true).csv::<Order>());
+        let orders = graph.source("orders", FileSource::directory(&input).csv::<Order>());
         orders.map(consume).for_each_rdd(move |rdd, _| Ok(counts.send(rdd.count()?)?));
         Ok(())
     })?;

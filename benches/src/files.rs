@@ -35,7 +35,7 @@ pub(crate) fn run(&Options { files, lines }: &Options, place: &Path) -> Result<R
     let builder = StreamingContext::builder("files").directory(place.join("pond"));
     let context = builder.batch_interval(Duration::from_millis(100)).open(|graph| {
         graph
-            .source("lines", FileSource::directory(&input).existing_files(true))
+            .source("lines", FileSource::directory(&input))
             .flat_map_into(|line, words| words.extend(line.split(' ').map(|word| (word.to_owned(), 1_u64))))
             .reduce_by_key(|a, b| a + b)
             .for_each_rdd(move |rdd, _| Ok(counts.send(rdd.collect()?.iter().map(|(_, count)| count).sum::<u64>())?));

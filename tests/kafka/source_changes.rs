@@ -109,7 +109,7 @@ fn a_topic_of_a_pattern_that_was_read_to_its_end_may_be_deleted_or_made_again_du
     let incidents = Incidents::default();
     let mut input = incidents.run(|| input.crash(source())).expect("nothing is known to be lost");
     assert_eq!(input.take(1), ["new"]);
-    assert!(incidents.counted().iter().any(|raised| raised.kind == Incident::UnknownPosition));
+    assert!(incidents.counted().iter().any(|noted| noted.kind == Incident::UnknownPosition));
     eventually("a plan without the topic", || (input.plan().expect("a plan").positions.len() == 3).then_some(()));
     assert_eq!(input.events(), Vec::<String>::new(), "no error");
     write(&stays, &["on"]);

@@ -134,6 +134,11 @@ impl Incidents {
         HERE.with_borrow_mut(|here| here.place = place.clone());
     }
 
+    /// Returns the name of the source, operator or sink.
+    pub fn place(&self) -> &str {
+        &self.place
+    }
+
     /// Returns those of another source, operator or sink.
     pub fn at(&self, place: impl Into<Arc<str>>) -> Self {
         Incidents { place: place.into(), ..self.clone() }

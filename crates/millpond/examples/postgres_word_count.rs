@@ -32,7 +32,7 @@ fn main() -> millpond::Result<()> {
         .directory(directory)
         .open(|graph| {
             graph
-                .source("lines", FileSource::directory(input).existing_files(true))
+                .source("lines", FileSource::directory(input))
                 .flat_map_into(|line, words| words.extend(line.split_whitespace().map(String::from)))
                 .map(|word| (word, 1_u64))
                 .fold_state("totals", 0, |total, one| total + one)

@@ -93,7 +93,7 @@ def measure(shape: str, brokers: str) -> None:
 
     def start(name: str) -> Any:
         app = mp.StreamingContext(name, directory="pond", memory_bytes=MEMORY_MIB << 20, threads=2, graceful_stop_timeout=300)
-        build(app.source("in", mp.KafkaSource(brokers, name) if brokers else mp.FileSource("in", existing_files=True)))
+        build(app.source("in", mp.KafkaSource(brokers, name) if brokers else mp.FileSource("in")))
         return app.start()
 
     interpreter = resident_mib("VmRSS")

@@ -6,7 +6,6 @@ use std::sync::Arc;
 
 use millpond::objects::ObjectFiles;
 use millpond::{Builder, Cluster, Error, ErrorKind, Graph, InCluster, Result, StateBackend, StreamingContext};
-use millpond_connector::doubt::Doubt;
 use pyo3::prelude::*;
 use pyo3::types::{PyCFunction, PyDict};
 
@@ -107,10 +106,6 @@ fn has_state_in_memory(settings: &Arguments<'_>) -> bool {
 
 fn builder(settings: &Arguments<'_>) -> Result<Builder> {
     let mut builder = StreamingContext::builder(&settings.text("application")?).directory(settings.text("directory")?);
-    builder = settings.set(builder, "edition", Builder::edition)?;
-    for (doubt, place) in settings.get::<Vec<(String, String)>>("allowed")? {
-        builder = builder.allow(Doubt::named(&doubt)?, &place);
-    }
     builder = settings.set_duration(builder, "batch_interval", Builder::batch_interval)?;
     builder = settings.set_duration(builder, "checkpoint_interval", Builder::checkpoint_interval)?;
     builder = settings.set_duration(builder, "graceful_stop_timeout", Builder::graceful_stop_timeout)?;
@@ -130,6 +125,7 @@ fn builder(settings: &Arguments<'_>) -> Result<Builder> {
     builder = settings.set(builder, "state_backend", |builder, backend: String| {
         builder.state_backend(if backend == "memory" { StateBackend::Memory } else { StateBackend::RocksDb })
     })?;
+    builder = settings.set_flag(builder, "show_keys", Builder::show_keys)?;
     builder = settings.set_flag(builder, "accept_changed_program", Builder::accept_changed_program)?;
     builder = settings.set_flag(builder, "truncate_corrupt_log", Builder::truncate_corrupt_log)?;
     builder = settings.get::<Vec<String>>("removed")?.into_iter().fold(builder, Builder::removed);

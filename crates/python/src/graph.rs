@@ -13,7 +13,7 @@ use crate::gil::attach;
 use crate::keys::{self, KeyType, Keyed, with_key_type, with_pairs};
 use crate::reducer::Reducer;
 use crate::sources::Piece;
-use crate::{columns, convert, doubts, events, keyed, migrations, sinks, sources, tables};
+use crate::{columns, convert, events, keyed, migrations, sinks, sources, tables};
 
 /// The beginning of the names of `millpond.Failed`.
 const FAILED: &str = "millpond.errors:Failed\0";
@@ -75,9 +75,6 @@ pub(crate) fn describe(graph: &Graph<'_>, nodes: &[Py<PyDict>], is_test: bool) -
         let (mut streams, mut late) = (Streams::default(), None);
         for node in nodes {
             let node = Arguments(node.bind(py).clone());
-            if let Some(deferred) = node.optional::<Vec<doubts::Deferred>>("doubts")? {
-                doubts::raise_all(&doubts::of_node(&node)?, &deferred)?;
-            }
             graph.next_steps(node.get("kinds")?);
             let stream = match node.text("operator")?.as_str() {
                 "source" => Some(match crate::channel::add(graph, &node)? {

@@ -4,7 +4,7 @@
 //! The engine holds no Python objects but functions: records, keys and states cross as [`Datum`](millpond::Datum).
 //!
 //! - values: `convert` (Python objects), `details`, `keys`, `columns` (Arrow), `documents` (input), `published` (output)
-//! - calling Python: `gil`, `function`, `futures`, `reducer`, `doubts`
+//! - calling Python: `gil`, `function`, `futures`, `reducer`, `incidents`
 //! - the graph: `arguments`, `graph`, `keyed`, `collections`, `events`, `migrations`, `outside`, `tables`, `sql`
 //! - sources: `sources`, `files`, `channel`, `kafka_input`, `receivers`, `changes`, `own_sources`
 //! - sinks: `sinks`, `kafka_output`, `lake`, `own_sink`; for both, `connection` and `schemas`
@@ -24,13 +24,13 @@ mod context;
 mod convert;
 mod details;
 mod documents;
-mod doubts;
 mod events;
 mod files;
 mod function;
 mod futures;
 mod gil;
 mod graph;
+mod incidents;
 mod kafka_input;
 mod kafka_output;
 mod keyed;
@@ -87,10 +87,8 @@ fn _millpond(module: &Bound<'_, PyModule>) -> PyResult<()> {
     module.add_function(wrap_pyfunction!(convert::decode, module)?)?;
     module.add_function(wrap_pyfunction!(convert::encode, module)?)?;
     module.add_function(wrap_pyfunction!(documents::note_malformed, module)?)?;
-    module.add_function(wrap_pyfunction!(doubts::defer_doubts, module)?)?;
-    module.add_function(wrap_pyfunction!(doubts::doubt_remedies, module)?)?;
-    module.add_function(wrap_pyfunction!(doubts::is_prevented, module)?)?;
-    module.add_function(wrap_pyfunction!(doubts::raise_doubt, module)?)?;
+    module.add_function(wrap_pyfunction!(incidents::note_contested, module)?)?;
+    module.add_function(wrap_pyfunction!(incidents::note_unmatched, module)?)?;
     module.add_function(wrap_pyfunction!(gil::close, module)?)?;
     module.add_function(wrap_pyfunction!(gil::note_fork, module)?)?;
     module.add_function(wrap_pyfunction!(gil::park_at_exit, module)?)?;

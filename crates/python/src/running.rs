@@ -141,18 +141,6 @@ impl Running {
         })
     }
 
-    /// Returns the fields of `millpond.RaisedDoubt`.
-    fn doubts(&self, py: Python<'_>) -> Vec<(&'static str, String, u64, String, String, bool)> {
-        let raised = py.detach(|| match &*self.0 {
-            Kind::One(running) => running.doubts(),
-            Kind::Cluster(cluster) => cluster.doubts(),
-        });
-        raised
-            .into_iter()
-            .map(|of| (of.doubt.name(), of.place, of.count, of.detail, of.remedy, of.is_allowed))
-            .collect()
-    }
-
     fn tasks(&self, py: Python<'_>) -> Vec<u32> {
         py.detach(|| match &*self.0 {
             Kind::One(_) => vec![0],

@@ -2,6 +2,7 @@
 
 import json
 import os
+import re
 import signal
 import subprocess
 import sys
@@ -48,6 +49,12 @@ def put(directory, name, text):
 def lines_in(directory):
     """Returns what a file sink has committed, in the order of its batches."""
     return [line for file in sorted(directory.glob("batch-*/*")) for line in file.read_text().splitlines()]
+
+
+def incidents(running):
+    """Returns the kind, the place and the count of each incident in the metrics."""
+    series = re.findall(r'^millpond_incidents_total\S*kind="(\w+)",place="(.*)"} (\d+)', running.prometheus(), re.M)
+    return [(kind, place, int(count)) for kind, place, count in series]
 
 
 class Program:

@@ -7,7 +7,7 @@ import os
 import re
 
 import millpond as mp
-from conftest import lines_in, until
+from conftest import incidents, lines_in, until
 
 _INTERVAL_MS = 10
 _numbers = itertools.count()
@@ -64,7 +64,7 @@ class Folder:
                 step()
             until("the records", lambda: running.await_termination(0.001) or is_done())
             two_batches()
-            self.incidents = [(one.doubt, one.place) for one in running.doubts()]
+            self.incidents = [(kind, place) for kind, place, _ in incidents(running)]
             self.malformed = sum(map(int, re.findall(r"^millpond_malformed_records_total\S* (\d+)", running.prometheus(), re.M)))
 
     def read(self, record_type, source=None, **options):

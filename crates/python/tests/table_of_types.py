@@ -136,11 +136,8 @@ def schemas():
 
 def run(name, brokers, url, postgres, catalog):
     """Makes no checkpoint, so a start after a kill replays every batch."""
-    app = mp.StreamingContext(name, directory="pond", batch_interval=0.2, checkpoint_interval=3600, edition=2, threads=1)
+    app = mp.StreamingContext(name, directory="pond", batch_interval=0.2, checkpoint_interval=3600, threads=1)
     rows, registry = app.source("in", mp.FileSource("in"), int).map(row), mp.SchemaRegistry(url)
-    for way in "json", "csv", "kafka", "json-schema":
-        # These have microseconds, and no place for the unit.
-        app.allow("number_as_duration", f"from-{way}")
     pairs = {
         "json": (mp.FileSink("json", format="json"), mp.FileSource("json/batch-*/*")),
         "csv": (mp.FileSink("csv", format="csv"), mp.FileSource("csv/batch-*/*", format="csv")),

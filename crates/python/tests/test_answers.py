@@ -23,7 +23,7 @@ def totals(asked):
 
 @pytest.fixture
 def app(tmp_path):
-    return mp.StreamingContext("app", directory=tmp_path / "pond", edition=2, batch_interval=0.01, graceful_stop_timeout=60)
+    return mp.StreamingContext("app", directory=tmp_path / "pond", batch_interval=0.01, graceful_stop_timeout=60)
 
 
 @pytest.fixture
@@ -124,7 +124,7 @@ async def main():
     await asyncio.gather(*map(client, range(8)))
 
 requests = mp.Requests(id_retention=3600)
-app = mp.StreamingContext("tickets", directory="pond", edition=2, batch_interval=0.001, graceful_stop_timeout=60)
+app = mp.StreamingContext("tickets", directory="pond", batch_interval=0.001, graceful_stop_timeout=60)
 tickets = app.source("in", requests).map(lambda pair: ("all", pair[0])).map_with_state("drawn", draw)
 tickets.answer(requests)
 if sys.argv[1]:
@@ -151,7 +151,7 @@ def test_no_kill_changes_an_answer(start, tmp_path, sink):
 
 def test_ids_and_answers_are_renamed_and_removed_with_their_source(tmp_path):
     def ask(source, change):
-        app = mp.StreamingContext("app", directory=tmp_path / "pond", edition=2, batch_interval=0.01, graceful_stop_timeout=60)
+        app = mp.StreamingContext("app", directory=tmp_path / "pond", batch_interval=0.01, graceful_stop_timeout=60)
         totals(app.source(source, requests := mp.Requests(id_retention=3600))).answer(requests)
         change(app)
         with app.start():

@@ -2,6 +2,7 @@
 
 import millpond as mp
 import pytest
+from conftest import incidents
 from millpond.testing import Pond
 from pipelines import collect, in_time, source
 from test_table_lives import MINUTE, NOON, compared, prices, timed
@@ -20,7 +21,7 @@ def test_a_quiet_branch_keeps_its_results_at_the_next_operator(in_silence, holde
             at = NOON + batch * 30_000
             pond.feed("sales", [(at, "shop", 0)]).feed("refunds", [(at, "shop", 1)] * (batch % 10 == 0)).tick()
         early = [count for (_, window), count in pond.output("out") if window.end_ms <= NOON + 14 * MINUTE]
-        assert (sum(early), pond.doubts()) == (3, [])
+        assert (sum(early), incidents(pond.running())) == (3, [])
 
 
 BEFORE = {
@@ -40,7 +41,7 @@ def test_an_operator_takes_what_a_later_window_allows(before):
     with Pond(build) as pond:
         for second, key in (60, "k"), (150, None), (1, "k"), (300, None), (450, None):
             pond.feed("sales", [(NOON + second * 1000, key, second)]).tick()
-        assert (pond.output("out")[-1][1].value, pond.doubts()) == (2, [])
+        assert (pond.output("out")[-1][1].value, incidents(pond.running())) == (2, [])
 
 
 def test_entries_expire_by_the_times_of_records_behind_calls():

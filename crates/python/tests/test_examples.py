@@ -90,12 +90,12 @@ def test_the_async_service_answers(start):
 
 def test_the_vectorised_example_scores(pond):
     example = runpy.run_path(str(EXAMPLES / "vectorised.py"))
-    test = pond(example["build"], edition=2).feed("orders", [{"card": "a", "cents": 2500}]).tick()
+    test = pond(example["build"]).feed("orders", [{"card": "a", "cents": 2500}]).tick()
     assert test.output("scores") == [example["Scored"]("a", 0.25)]
 
 
 def test_the_sensors_example_closes_a_window_sets_broken_lines_aside_and_times_out(pond):
-    test = pond(runpy.run_path(str(EXAMPLES / "sensors.py"))["build"], edition=2)
+    test = pond(runpy.run_path(str(EXAMPLES / "sensors.py"))["build"])
     readings = [
         {"sensor": "a", "value": value, "at": f"2026-12-25T10:0{at}Z"} for value, at in [(3, "0:10"), (2, "0:20"), (9, "1:30")]
     ]

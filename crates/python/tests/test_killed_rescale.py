@@ -22,7 +22,7 @@ brokers, name, disk = sys.argv[1:]
 tasks, only = {"old": (2, range(2)), "survivor": (3, range(1)), "victim": (3, range(1, 3))}[disk]
 cluster = mp.Cluster(brokers, checkpoints=f"store{tasks}", tasks=tasks, only=only, handover_timeout=100)
 app = mp.StreamingContext(
-    f"{name}-by{tasks}", directory=disk, edition=2, batch_interval=0.2, partitions=1, graceful_stop_timeout=100, cluster=cluster
+    f"{name}-by{tasks}", directory=disk, batch_interval=0.2, partitions=1, graceful_stop_timeout=100, cluster=cluster
 )
 if disk != "old":
     app.rescale_from(f"{name}-by2", mp.Cluster(brokers, checkpoints="store2", tasks=2))
@@ -34,7 +34,6 @@ events = records.event_time("time", lambda record: record["ms"], out_of_ordernes
 amounts = events.map(lambda record: (record["key"], record["amount"])).shuffle("amounts")
 sums = amounts.tumbling(10).reduce("by-window", lambda a, b: a + b)
 write(sums.map(lambda pair: (pair[0][0], pair[0][1].start_ms // 1000, pair[1])), "sums")
-app.allow("late_records", "by-window")
 app.run()
 """
 

@@ -10,7 +10,7 @@ from decimal import Decimal
 import millpond as mp
 import pytest
 from confluent_kafka import Producer
-from conftest import BUILT, LIMIT_SECONDS, put, until
+from conftest import BUILT, LIMIT_SECONDS, incidents, put, until
 from test_changes import KILLS, psql, server, shop  # noqa: F401
 from test_connectors import Reader, create
 from test_lake import read
@@ -215,7 +215,7 @@ def test_a_cluster_joins_by_time_and_aggregates_through_a_rescale_and_fills_a_ne
         right = dict(queried(nested(sql, steps), **tables | {"sales": (tables["sales"][0], sales[: new.stop])}))
         with app.start() as running:
             wait(running, f"the rows of {tasks} tasks", lambda: all(mirrored(readers[sink]) == right for sink in sinks))  # noqa: B023
-            assert running.doubts() == []
+            assert incidents(running) == []
     for reader in readers.values():
         reader.consumer.close()
 
@@ -233,7 +233,7 @@ def test_a_key_that_two_rows_claim_is_counted_and_keeps_its_first_owner(brokers,
         send(brokers, "desks-in", [(0, "a", "Ada")])
         wait(running, "the first owner", lambda: reader.read())
         send(brokers, "desks-in", [(0, "b", "Brook")])
-        assert [one.doubt for one in wait(running, "the incident", running.doubts)] == ["contested_key"]
+        assert [kind for kind, *_ in wait(running, "the incident", lambda: incidents(running))] == ["contested_key"]
         send(brokers, "desks-in", [(0, "a", None)])
         wait(running, "the second owner", lambda: len(reader.read()) == 2)
     assert [b"Ada" in row for _, row in reader.read()] == [True, False]

@@ -110,8 +110,6 @@ def test_messages_name_options_as_python_spells_them():
     options = set().union(*map(keywords, classes)) & set().union(*rust_options().values())
     call, found = re.compile(rf"(?<![\w.])\.?({'|'.join(options)})\(|(DataLoss|ColumnType|FieldType|Source|Sink)::"), []
     for text in rust_files(*(ROOT / "crates" / crate / "src" for crate in [*CRATES, "engine"])):
-        # The message of a doubt has neither the book's description nor the remedy for Rust.
-        text = re.sub(r'(?s)"[^"\n]*",\s*rust: "(?:[^"\\]|\\.)*"', "", text)
         for literal in re.findall(r'(?s)"((?:[^"\\]|\\.)*)"', re.sub(r"(?s)'\\?\"'|#\[diagnostic.*?\)\]", "", text)):
             message = re.sub(r"\\\n\s*", "", literal).replace("{only:?}", "0..1").replace("{setting}", "on_data_loss")
             found += (

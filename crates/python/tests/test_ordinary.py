@@ -17,7 +17,6 @@ import pytest
 from conftest import lines_in
 from hypothesis import given
 from hypothesis import strategies as st
-from millpond import _doubts
 from millpond._millpond import decode, encode
 from ordinary import Basket, Cents, Tally, Visitors, show
 from pipelines import outputs, seeded
@@ -100,19 +99,6 @@ def test_none_removes_a_folded_state_also_in_the_middle_of_a_batch():
         return pairs.fold_state("state", 10, lambda total, value: value and total + value)
 
     assert outputs(fold, [("a", None), ("a", 1), ("b", None)], [("b", 1)]) == [[("a", 11)], [("b", 11)]]
-
-
-def test_what_cannot_be_stored_with_an_object_is_named():
-    tally, numbers = Tally(), itertools.count()
-    tally._lock, tally._itself = threading.Lock(), tally
-    stored, doubts = _doubts.deferred(encode, (tally, defaultdict(numbers.__next__)))
-    assert vars(decode(stored)[0]) == {"total": 0, "_seen": [0]}
-    assert (decode(stored)[1].default_factory, next(numbers)) == (None, 0)
-    assert [detail.partition(" is lost")[0] for _, detail, *_ in doubts] == [
-        "Tally._lock",
-        "Tally._itself",
-        "the factory of a defaultdict",
-    ]
 
 
 def test_too_long_a_chain_of_attributes_is_refused():

@@ -52,7 +52,7 @@ build = runpy.run_path(str(PACKAGE / "examples/payments.py"))["build"]
 
 def test_spending_survives_a_crash(pond):
     payment = {"card": "a", "cents": 5, "at": "2026-12-25T10:00:00Z"}
-    test = pond(build, edition=2)
+    test = pond(build)
     test.feed("payments", [payment]).tick()
     test.crash()
     test.feed("payments", [payment]).tick()
@@ -90,10 +90,9 @@ def test_all_pages_with_python_are_listed():
 @pytest.mark.parametrize("page", PAGES)
 def test_the_blocks_run_and_their_pipelines_open(page, execute, pond):
     for block in blocks_of(page):
-        assert "StreamingContext(" not in block or "edition=2" in block
         for name, value in execute(page, block).items():
             if name == "build":
-                pond(value, edition=2).tick().stop_gracefully()
+                pond(value).tick().stop_gracefully()
             elif name.startswith("test_"):
                 value()
 
@@ -114,7 +113,7 @@ def test_an_operator_has_the_results_that_its_page_shows_for_rust(page, function
     def build(app):
         operator(app.source("in", mp.FileSource("in"), tuple[int, int])).sink("out", mp.FileSink("out"))
 
-    test = pond(build, edition=2)
+    test = pond(build)
     assert [test.feed("in", batch).tick().new_output("out") for batch in batches] == expected
 
 

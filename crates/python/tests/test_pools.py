@@ -102,19 +102,9 @@ def test_two_applications_write_through_changing_sessions_and_follow_an_altered_
     assert psql(shop, "TABLE prices ORDER BY id") == ["2|1.2345", "12|1.2345"]
 
 
-def test_a_shifted_column_is_in_doubt_only_once(pool, shop, tmp_path):
-    app, channel = application(tmp_path, "shifted", edition=None), mp.Channel()
-    app.source("in", channel).sink("out", mp.PostgresSink(pool, "prices"))
-    for key, doubts in enumerate([[], ["shifted_column"], []]):
-        with app.start() as running:
-            channel.push_blocking((key, 5))
-        assert [one.doubt for one in running.doubts()] == doubts
-        psql(shop, "ALTER TABLE prices DROP IF EXISTS price, ADD IF NOT EXISTS tax int")
-
-
 COPIES = """
 import sys, millpond as mp
-app = mp.StreamingContext("copies", directory="pond", batch_interval=0.05, edition=2)
+app = mp.StreamingContext("copies", directory="pond", batch_interval=0.05)
 app.source("in", mp.FileSource("in")).map(lambda line: {"id": int(line)}).sink("out", mp.PostgresSink(sys.argv[1], "events"))
 app.run()
 """

@@ -119,16 +119,14 @@ print(os.waitpid(child, 0)[1])
     assert (program.wait(), program.said()) == (0, "0\n")
 
 
-@pytest.mark.parametrize(("edition", "environment"), [(2, {}), (1, {"NOTIFY_SOCKET": "./nobody"})])
-def test_an_uncaught_error_ends_a_service_with_its_code(start, edition, environment):
-    app = APP.replace("0.05", f"0.05, edition={edition}")
-    failed = start(app + "words.map(int).print()\n" + RUN, **environment)
+def test_an_uncaught_error_ends_a_service_with_its_code(start):
+    failed = start(APP + "words.map(int).print()\n" + RUN)
     assert failed.wait() == 70 and "millpond.errors.TaskFailed" in failed.said(), failed.said()
-    refused = start(app.replace('"app"', '"other"') + COUNT + RUN, **environment)
+    refused = start(APP.replace('"app"', '"other"') + COUNT + RUN)
     assert refused.wait() == 78, refused.said()
-    assert start(app.replace("0.05", "0.05, memory_bytes=512"), **environment).wait() == 78
-    caught = f"{app}words.map(int).print()\ntry: app.run()\nexcept mp.Error: raise KeyError\n"
-    assert start(caught, **environment).wait() == 1
+    assert start(APP.replace("0.05", "0.05, memory_bytes=512")).wait() == 78
+    caught = f"{APP}words.map(int).print()\ntry: app.run()\nexcept mp.Error: raise KeyError\n"
+    assert start(caught).wait() == 1
 
 
 def test_a_program_ends_with_the_users_line(start):

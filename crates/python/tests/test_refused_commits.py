@@ -22,7 +22,7 @@ class Checked(Store):
 
 def run(build, store, count, *pushed, first=None):
     """Runs until the store has so many records. The sink `first` gets them too."""
-    app, channel, records = application(edition=2, task_attempts=1)
+    app, channel, records = application(task_attempts=1)
     results = build(app, records)
     if first:
         results.sink("first", first)
@@ -143,7 +143,6 @@ def test_a_view_forgets_the_window_of_a_key(window, columns, key):
 
     def build(app, records):
         sales = records.map(sale_of).event_time("sold", lambda sale: sale.sold, out_of_orderness=0, in_silence="stand_still")
-        app.allow("late_records", "totals")
         return app.sql("totals", query, sales=sales).stream().map(lambda row: [row["total"]])
 
     run(build, store, 0, ("north", 1, day, Decimal(-1), noon), ("south", 2, day, Decimal(7), noon))

@@ -10,6 +10,7 @@ from decimal import Decimal
 import duckdb
 import millpond as mp
 import pytest
+from conftest import incidents
 from millpond.testing import Pond, compare_schedules
 from pipelines import collect, in_time, source
 
@@ -29,7 +30,7 @@ def compared(build, records, **options):
 
 
 def counted(pond):
-    return [(one.doubt, one.place, one.count) for one in pond.doubts()]
+    return incidents(pond.running())
 
 
 def price(key, cents, at):
@@ -178,7 +179,7 @@ def test_a_join_by_time_equals_an_asof_join_under_any_schedule(seed):
             pond.tick()
             if dice.random() < 0.1:
                 pond.crash()
-        assert (rows_of(pond), pond.doubts()) == (dict(queried(nested(sql, steps), **tables)), [])
+        assert (rows_of(pond), counted(pond)) == (dict(queried(nested(sql, steps), **tables)), [])
 
 
 RISING = [
@@ -241,7 +242,7 @@ def test_versions_come_from_a_field_and_a_join_that_is_added_later_gets_the_newe
 def test_a_late_version_is_counted(newest):
     with Pond(priced) as pond:
         pond.feed("prices", [price("tea", 2, NOON - 1)]).feed("sales", [(NOON + 5, "tea", 1), (newest, None, 0)]).tick()
-        assert counted(pond.feed("prices", [price("tea", 1, NOON)]).tick().crash()) == [("late_version", "prices.table", 1)]
+        assert counted(pond.feed("prices", [price("tea", 1, NOON)]).tick()) == [("late_version", "prices.table", 1)]
 
 
 def test_late_records_that_no_output_reads_are_counted():

@@ -11,7 +11,7 @@ import millpond as mp
 import pydantic
 import pytest
 from confluent_kafka import Consumer, TopicPartition
-from conftest import lines_in, until
+from conftest import incidents, lines_in, until
 from millpond.testing import Pond
 from test_connectors import Reader, create, produce
 
@@ -140,7 +140,7 @@ def test_a_function_that_says_later_is_called_again_and_makes_no_dead_letter(tmp
     assert lines_in(tmp_path / "out") == ["sum\t5"]
 
 
-def test_a_join_warns_once_of_records_without_a_row(caplog):
+def test_a_join_counts_records_without_a_row_and_does_not_warn(caplog):
     def pipeline(app):
         for name in "first", "last":
             table = app.table(f"{name}-rows", mp.KafkaSource("kafka:9092", "rows"), int)
@@ -151,9 +151,8 @@ def test_a_join_warns_once_of_records_without_a_row(caplog):
             pond.feed(f"{name}-rows", [mp.KafkaRecord(b"1", b"5")])
             pond.feed(name, [(1, "a number is no text"), ("1", "found")]).tick()
         assert pond.output("last-out") == [("1", ("found", 5))]
-        until("the last warning", lambda: caplog.text.count("with left_join_table") >= 2)
-        assert [(one.doubt, one.count) for one in pond.doubts()] == [("unmatched_records", 2), ("unmatched_records", 1)]
-    assert caplog.text.count("with left_join_table") == 2
+        assert [(kind, count) for kind, _, count in incidents(pond.running())] == [("unmatched_records", count) for count in (2, 1)]
+    assert caplog.text == ""
 
 
 def test_a_removed_key_is_returned_on_request_and_the_state_stays_the_same():

@@ -422,7 +422,7 @@ impl StateStore {
 
     /// Judges the keys of a batch, if they are datums. Call it with no task open.
     #[doc(hidden)]
-    pub fn doubt_key_types(&self) -> millpond_connector::Result<()> {
+    pub fn check_key_types(&self) -> millpond_connector::Result<()> {
         lock(&self.inner.operators).open.iter().try_for_each(|operator| operator.shared.check_key_types())
     }
 

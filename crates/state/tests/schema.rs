@@ -3,7 +3,7 @@
 mod common;
 
 use common::*;
-use millpond_state::{ErrorKind, OperatorSpec, Result, SnapshotStore};
+use millpond_state::{ErrorKind, OperatorSpec, Result};
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};

@@ -202,6 +202,7 @@ impl TestPond {
             ..TestHooks::default()
         };
         let builder = StreamingContext::builder("pond")
+            .show_keys()
             .directory(self.directory.path())
             .batch_interval(self.interval)
             .clock(self.clock.clone())

@@ -32,7 +32,6 @@ mod tests {
 
     #[derive(Debug, Default, serde::Deserialize)]
     #[serde(default, deny_unknown_fields)]
-    #[expect(dead_code, reason = "only the errors count")]
     struct Order {
         cents: u8,
         status: Option<Status>,

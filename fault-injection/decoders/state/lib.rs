@@ -9,6 +9,8 @@ mod error;
 mod files;
 #[path = "../../../crates/state/src/key.rs"]
 mod key;
+#[path = "../../../crates/state/src/legacy/mod.rs"]
+mod legacy;
 #[path = "../../../crates/state/src/place.rs"]
 mod place;
 #[path = "../../../crates/state/src/prefetch.rs"]

@@ -157,7 +157,7 @@ pub(super) fn describe(setup: &Setup, graph: &Graph<'_>) -> millpond::Result<Opt
 }
 
 fn files<'g>(setup: &Setup, graph: &Graph<'g>) -> DStream<'g, String> {
-    let source = FileSource::directory(&setup.input).existing_files(true).batch_limit_bytes(setup.batch_limit_bytes);
+    let source = FileSource::directory(&setup.input).batch_limit_bytes(setup.batch_limit_bytes);
     graph.source(setup.called("lines"), source)
 }
 

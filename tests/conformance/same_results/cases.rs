@@ -155,7 +155,8 @@ fn equal_keys_meet_in_one_task_and_arrive_as_they_were_written() {
     fn price((euros, scale): Pair) -> (Decimal, u64) {
         (Decimal::new((euros * 10_u64.pow(scale as u32)) as i64, scale as u32), euros)
     }
-    let ways: [fn(Pairs<'_>) -> DStream<'_, (Decimal, u64)>; 2] = [
+    type Shuffle = fn(Pairs<'_>) -> DStream<'_, (Decimal, u64)>;
+    let ways: [Shuffle; 2] = [
         |pairs| pairs.map(price).shuffle("prices"),
         |pairs| pairs.event_time("time", |_| 0, Watermarks::ascending()).map(price).shuffle("prices").into_stream(),
     ];

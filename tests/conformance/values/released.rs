@@ -1,8 +1,7 @@
 //! Directories of a release that stored everything in bincode. `fixtures/values/write.rs` shows what they contain.
 
 use millpond::source::channel;
-use millpond::{BatchTime, Result, StateBackend, StreamingContext};
-use millpond_connector::incidents::Incident;
+use millpond::{BatchTime, Result};
 use tempfile::TempDir;
 
 use super::assert_says;
@@ -88,21 +87,3 @@ fn stored_decimal_keys_stay_apart_while_a_new_operator_merges_them() {
     }
 }
 
-#[test]
-fn doubt_old_decimal_keys() {
-    for (edition, allowed_at) in [(1, "new"), (2, "new"), (2, "old")] {
-        let (directory, (_, source)) = (unpacked(include_str!("../fixtures/values/prices.txt")), channel());
-        let builder = StreamingContext::builder("ledger").edition(edition).allow(Incident::OldDecimalKeys, allowed_at);
-        let builder = builder.directory(directory.path().join("pond")).state_backend(StateBackend::Memory);
-        let context = builder.clock(std::sync::Arc::new(millpond_testkit::ManualClock::at_ms(1000))).open(|graph| {
-            let (words, out) =
-                (graph.source("words", source), millpond::sink::FileSink::text(directory.path().join("out")));
-            prices("old", words.clone()).union(prices("new", words)).sink("out", out);
-            Ok(())
-        });
-        let running = context.unwrap().start().unwrap();
-        running.stop().unwrap();
-        let raised = Vec::from_iter(running.incidents().into_iter().map(|one| (one.doubt, one.place, one.is_allowed)));
-        assert_eq!(raised, [(Incident::OldDecimalKeys, "old".into(), allowed_at == "old")]);
-    }
-}

@@ -41,7 +41,7 @@ pub(crate) fn work(options: WorkerOptions) -> Result<ExitCode> {
         .checkpoint_interval(milliseconds(BATCH_MS) * CHECKPOINT_EVERY)
         .log_segment_bytes(1 << 20)
         .open(|graph| {
-            let files = FileSource::directory(&options.input).existing_files(true);
+            let files = FileSource::directory(&options.input);
             graph
                 .source(
                     "lines",

@@ -36,7 +36,7 @@ pub(crate) struct Reported {
     trial: Option<Trial>,
     /// The operators whose keys no error shows.
     hidden: Arc<[Arc<str>]>,
-    pub(crate) raised: Vec<Counted>,
+    pub(crate) noted: Vec<Counted>,
     /// Counts the incidents of the tasks.
     incidents: Incidents,
 }

@@ -163,7 +163,7 @@ impl Task {
     /// Runs the task's work, then applies or undoes its effects. Returns false if another attempt counts.
     pub(crate) fn attempt(self, work: impl FnOnce(&Task) -> Result<()>) -> Result<bool, Failed> {
         let incidents = self.reports.as_ref().map_or_else(Incidents::here, |reports| reports.incidents());
-        let ((outcome, raised), added) = accumulator::stage(|| {
+        let ((outcome, noted), added) = accumulator::stage(|| {
             incidents.watch(|| guard::call(Place::Task, || self.watch().go_on().and_then(|()| work(&self)))?)
         });
         let (effects, key) = (self.effects.take(), super::blame::take_key());
@@ -174,7 +174,7 @@ impl Task {
         let counts = outcome.is_ok() && !lost;
         if counts {
             added.keep();
-            incidents.keep(raised);
+            incidents.keep(noted);
         }
         let ended = guard::call(Place::TaskEnd, || {
             if counts {

@@ -57,7 +57,7 @@ families! {
     OPERATOR_RECORDS: Counter "millpond_operator_records_total" "operator", "Records that an operator received.";
     INCIDENTS: Counter "millpond_incidents_total" "kind" "place", "Records that an operator drops by definition, and troubles outside.";
     UNMATCHED_RECORDS: Counter "millpond_unmatched_records_total" "operator",
-        "Records that join_table dropped, because their keys had no row.";
+        "Records that an inner join dropped, because they had no partner.";
     SKIPPED_RECORDS: Counter "millpond_skipped_records_total" "source", "Records that an order or dead_letters has left out.";
     ACCEPTED_MISMATCHES: Counter "millpond_accepted_mismatches_total" "operator",
         "Replays that differed from what was committed, and were accepted.";

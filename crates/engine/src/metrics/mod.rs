@@ -70,12 +70,12 @@ impl Metrics {
 
     /// Raises the counters of incidents to what the context has counted.
     fn copy_incidents(&self) {
-        for raised in self.incidents.counted() {
+        for noted in self.incidents.counted() {
             let family = &families::INCIDENTS;
             let mut _added = 0;
-            let _label = self.change(family, &format!("{}{}{}", raised.kind.name(), families::AND, raised.place), |value| {
+            let _label = self.change(family, &format!("{}{}{}", noted.kind.name(), families::AND, noted.place), |value| {
                 if let Value::Number(number) = value {
-                    _added = raised.count.saturating_sub(*number as u64);
+                    _added = noted.count.saturating_sub(*number as u64);
                     *number += _added as f64;
                 }
             });

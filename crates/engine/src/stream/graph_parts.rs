@@ -120,7 +120,7 @@ impl GraphParts {
 
     /// Refuses a change of the program that would spoil results, unless the program accepts it.
     pub(super) fn refuse_change(&self, problem: &str, remedy: &str) -> Result<()> {
-        const ACCEPT: Term = Term("call accept_changed_program()", "pass accept_changed_program=True");
+        const ACCEPT: Term = Term("call accept_changed_program()", "call app.accept_changed_program()");
         if self.accepts_change() {
             return Ok(());
         }

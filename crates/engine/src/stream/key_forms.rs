@@ -87,7 +87,7 @@ impl JoinedKeys {
             return Err(Error::configuration(format!(
                 "the join at `{}` looks for keys of the type `{left_form}` among keys of the type `{right_form}`, so it finds nothing. \
                  Convert the keys of one side. Give new names to the windows and tables that have stored its former keys, and to the \
-                 source of such a table. If a side has keys of several types, pass accept_changed_program=True for this start",
+                 source of such a table. If a side has keys of several types, call accept_changed_program() for this start",
                 self.place
             )));
         }

@@ -320,7 +320,7 @@ impl<'g> Graph<'g> {
     /// # }
     /// ```
     pub fn source<S: Source>(&self, name: &str, mut source: S) -> DStream<'g, S::Item> {
-        let joined = Incidents::here().at(name).run(|| {
+        let joined: Result<()> = Incidents::here().at(name).run(|| {
             // Other sources are refused in any cluster, with better advice.
             if let Some(storage) = self.cluster().filter(|_| source.replay() == Replay::ByPosition) {
                 source.divide(&storage.task)?;

@@ -200,7 +200,7 @@ impl<T, R> Through<T, R> {
         Err(Error::configuration(format!(
             "its records have gone through topic {former}, and `through` now names another. Records that wait there would be lost, and a \
              receiver would begin anew. Keep that topic, or accept this by starting once with {} {ON_THE_BUILDER}",
-            Term(".accept_changed_program()", "accept_changed_program=True")
+            Term(".accept_changed_program()", "app.accept_changed_program()")
         )))
     }
 

@@ -47,7 +47,7 @@ from millpond.own_sources import PartitionedLog, PartitionedSource, ReceiverSour
 from millpond.postgres import Change, PostgresSource
 from millpond.receivers import HttpSource, KinesisSource, MqttSource
 from millpond.records import KafkaInput, KafkaOutput
-from millpond.running import Batch, Progress, RaisedDoubt, Running
+from millpond.running import Batch, Progress, Running
 from millpond.schemas import Schema, SchemaFormat, SchemaRegistry
 from millpond.state import LiveState
 from millpond.state_tables import StateTables
@@ -105,7 +105,6 @@ __all__ = [
     "PostgresSource",
     "Progress",
     "Queue",
-    "RaisedDoubt",
     "ReceiverSource",
     "RestartError",
     "RestoreError",

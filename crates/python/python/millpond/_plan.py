@@ -86,10 +86,6 @@ class Plan:
         self.nodes: list[Node] = []
         self.is_shared = is_shared
         """Whether the application runs in a cluster."""
-        self.checks_keys = not is_shared
-        """Whether the types of the keys of tables are checked. A cluster needs a further topic for each check."""
-        self.left_out: list[str] = []
-        """The states of the checks that are not made."""
         self.callers: _version.Callers = {}
         """In a cluster, the code that has added nodes."""
         self.loop: asyncio.AbstractEventLoop | None = None

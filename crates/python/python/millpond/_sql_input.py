@@ -31,7 +31,7 @@ class Columns(_columns.Columns):
     """Those of a Parquet file, but with decimals of any scale, durations, tuples, and the values of enums."""
 
     def __init__(self, declared: Mapping[str, str]) -> None:
-        self.converted, self.decimals, self.numbered, self.doubts = [], {}, [], []
+        self.converted, self.decimals, self.numbered = [], {}, []
         self._declared, self._outer = dict(declared), []
         self.columns: list[tuple[str, list[int]]] = []
         """The name of each column, and the way to it through the structs of a record."""

@@ -31,10 +31,7 @@ def _add_type_check(name: str, check: Callable[[Any, Any], object], *inputs: tup
     def in_sets(find: Callable[[Any], Any], record: object) -> list[tuple[str, set[Any]]]:
         return [(key, {value}) for key, value in find(record)]
 
-    plan = inputs[0][0]._plan
-    if not plan.checks_keys:
-        plan.left_out += [name + ENDING, f"{name}{ENDING}-keys"]
-    elif plan.is_shared:
+    if inputs[0][0]._plan.is_shared:
         with_sets = ((one, functools.partial(in_sets, find)) for one, find in inputs)
         add_check(name, lambda sets, seen: check(sorted(set().union(*sets)), seen), *with_sets)
     else:

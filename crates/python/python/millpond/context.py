@@ -53,9 +53,6 @@ class StreamingContext:
 
     `directory`
         Where log, checkpoints and state are. It must be on a local disk, and only one process can use it.
-    `edition`
-        With 2, the application takes a safe default or refuses where it would have to guess, drop a record or change a value.
-        With 1, it only reports these cases: see `Running.doubts`. Use 2 for new programs.
     `batch_interval`
         How often results are committed.
     `checkpoint_interval`
@@ -64,6 +61,8 @@ class StreamingContext:
         An address such as `127.0.0.1:4040` for the live page, metrics and probes. Other than loopback, it needs `console_token`.
     `console_host`
         One or more names under which the console answers, in addition to `localhost` and IP addresses.
+    `show_keys`
+        Lets errors name the key for which a function has failed, and the console its largest and busiest keys. Default: no key is shown.
     `store`, `store_settings`
         A URL such as `s3://state/shop`, and the settings of its client. Log and checkpoints live there, and the directory is a cache.
     `cluster`
@@ -89,12 +88,12 @@ class StreamingContext:
         application: str,
         *,
         directory: Path,
-        edition: int = 1,
         batch_interval: Duration = 1.0,
         checkpoint_interval: Duration | None = None,
         console: str | None = None,
         console_token: str | None = None,
         console_host: str | Sequence[str] | None = None,
+        show_keys: bool = False,
         cluster: Cluster | None = None,
         store: str | None = None,
         store_settings: Settings | None = None,
@@ -109,8 +108,7 @@ class StreamingContext:
         log_segment_bytes: int | None = None,
         retained_checkpoints: int | None = None,
     ) -> None:
-        if edition != 1 or "NOTIFY_SOCKET" in os.environ:
-            _process.exit_with_codes()
+        _process.exit_with_codes()
         if state_backend not in (None, "rocksdb", "memory"):
             raise ValueError(f"state_backend must be 'rocksdb' or 'memory', but it is {state_backend!r}")
         if isinstance(memory_bytes, int) and memory_bytes < 2048:
@@ -121,18 +119,16 @@ class StreamingContext:
         if checkpoint_interval is None and interval_ms and _is_notebook():
             checkpoint_interval = math.ceil(1000 / interval_ms) * interval_ms / 1000
         self._plan = Plan(is_shared=cluster is not None)
-        self._plan.checks_keys = cluster is None or edition != 1
         self._parsers: list[_opening.SourceParser] = []
         self._settings: dict[str, Any] = {
             "application": application,
             "directory": os.fspath(directory),
-            "edition": edition,
-            "allowed": [],
             "batch_interval": interval_ms,
             "checkpoint_interval": milliseconds(checkpoint_interval, "checkpoint_interval"),
             "console": console,
             "console_token": console_token,
             "console_host": as_list(console_host) or [],
+            "show_keys": show_keys,
             "cluster": cluster and cluster._arguments,
             "store": store,
             "store_settings": as_texts(store_settings),
@@ -281,15 +277,6 @@ class StreamingContext:
 
         return records.map(public)
 
-    def allow(self, doubt: str, place: str) -> None:
-        """Accepts a doubt at one place, where it is then only counted. Its message has both arguments.
-
-        `place` is the name of a source, an operator or a sink. A column or a field can follow after a colon.
-        """
-        if doubt not in (names := dict(_millpond.doubt_remedies())):
-            raise ValueError(f"no doubt is named {doubt!r}. The names are {', '.join(names)}")
-        self._settings["allowed"].append((doubt, place))
-
     def removed(self, name: str) -> None:
         """Confirms that a source, a sink or an operator is gone, and lets its position or state go."""
         self._settings["removed"] += [name, name + _table_keys.ENDING]
@@ -381,7 +368,6 @@ class StreamingContext:
         opening = _opening.Opening(self._parsers)
         self._plan.is_replay, self._plan.is_inherited = opening.is_replay, opening.is_inherited
         settings, cluster = self._settings | {"opening": opening}, self._settings["cluster"]
-        settings["removed"] = settings["removed"] + self._plan.left_out
         if cluster and cluster["program_version"] is None:
             settings = settings | {"cluster": cluster | {"program_version": _version.of(self._plan.callers, nodes)}}
         nodes = [node | {"opening": opening} if node["operator"] == "sink" else node for node in nodes]
@@ -396,8 +382,8 @@ class StreamingContext:
         """Runs until Ctrl-C or SIGTERM, then commits what was received and returns. A second signal ends it at once, like a crash.
 
         `ready` is called when `Running.await_ready` would return. If the application stops with an error, this raises it.
-        Under systemd with `Type=notify`, it reports when it is ready and when it stops, and gives signs of life. There, and with
-        edition 2, an `Error` that nothing catches ends the process with its `exit_code`.
+        Under systemd with `Type=notify`, it reports when it is ready and when it stops, and gives signs of life.
+        An `Error` that nothing catches ends the process with its `exit_code`.
         """
         running, signals, events = self.start(), list[int](), SimpleQueue[str]()
 

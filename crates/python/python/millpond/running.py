@@ -53,21 +53,6 @@ class Batch(NamedTuple):
     """The time from its plan to its commit."""
 
 
-@dataclass(frozen=True)
-class RaisedDoubt:
-    """How often the application has had to guess, drop a record or change a value at one place. It shows no keys and no values."""
-
-    doubt: str
-    """Its name in the book's table of doubts."""
-    place: str
-    """As `StreamingContext.allow` takes it."""
-    count: int
-    detail: str
-    """What happened the first time."""
-    remedy: str
-    is_allowed: bool
-
-
 class Running:
     """An application that has started. Leaving `with` or `async with` stops it gracefully, and raises its error if it had one."""
 
@@ -203,11 +188,6 @@ class Running:
         _process.enter()
         columns = list(zip(*self._native.progress(), strict=True)) or [(0,)] * len(Progress._fields)
         return Progress(*map(min, columns[:3]), *map(sum, columns[3:-1]), max(columns[-1]))  # type: ignore[call-arg]
-
-    def doubts(self) -> list[RaisedDoubt]:
-        """Returns the doubts since the start, also those that are allowed. In a cluster, they are those of this process."""
-        _process.enter()
-        return [RaisedDoubt(*fields) for fields in self._native.doubts()]
 
     def prometheus(self) -> str:
         """Returns all metrics in Prometheus's text format."""

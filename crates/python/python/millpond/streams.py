@@ -7,7 +7,7 @@ from collections.abc import Callable, Iterable, Mapping
 from datetime import datetime
 from typing import TYPE_CHECKING, Any, Generic, Literal, TypeVar, overload
 
-from millpond import _batches, _codec, _doubts, _functions, _held, _sql, _states, _table_keys, _types, tables
+from millpond import _batches, _codec, _functions, _held, _millpond, _sql, _states, _table_keys, _types, tables
 from millpond._collecting import Collecting
 from millpond._functions import State, checked
 from millpond._outside import Outside
@@ -314,9 +314,7 @@ class DStream(Outside[T], Collecting[T], Generic[T]):
             if left and right and key is not None:
                 return [(key, (one, partner)) for one in left for partner in right]
             if not keeps:
-                _doubts.raise_(
-                    "unmatched_records", "join drops records without a partner in the same batch", count=len(left + right)
-                )
+                _millpond.note_unmatched(len(left + right))
             alone = [(key, (one, None)) for one in left if "keeps_left" in keeps]
             return alone + [(key, (None, one)) for one in right if "keeps_right" in keeps]
 

@@ -7,7 +7,7 @@ from collections.abc import Callable
 from datetime import datetime
 from typing import TYPE_CHECKING, Any, Generic, Literal, TypeVar
 
-from millpond import _doubts, _mirror, _table_keys
+from millpond import _millpond, _mirror, _table_keys
 from millpond._functions import checked
 from millpond._plan import Node, RowType
 from millpond._stream import Stream
@@ -120,7 +120,7 @@ class Table(Stream, Generic[K, R]):
         def first(owners: list[list[Any]]) -> Any:
             owners[:] = [one for one in owners if one[1] is not None]
             if len(owners) > 1 and self._plan.is_shared:
-                _doubts.raise_("contested_key", "several rows have the same new key", count=len(owners) - 1)
+                _millpond.note_contested(len(owners) - 1)
             elif len(owners) > 1:
                 raise ValueError(f"several rows have the same key in `{name}`. Choose a unique key, or use group_by")
             return owners[0][1]

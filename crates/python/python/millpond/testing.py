@@ -13,7 +13,7 @@ from millpond.context import StreamingContext
 from millpond.errors import Error
 from millpond.kafka import KafkaRecord
 from millpond.postgres import Change
-from millpond.running import RaisedDoubt, Running
+from millpond.running import Running
 from millpond.state import LiveState
 from millpond.streams import DStream
 
@@ -42,14 +42,12 @@ class Pond:
         *,
         batch_interval: Duration = 1.0,
         start_ms: int | None = None,
-        edition: int = 1,
     ) -> None:
         self.build = build
         """Called at each start. Replace it after a `crash` or `stop_gracefully` to test a changed program."""
         self._interval, self._directory = batch_interval, tempfile.TemporaryDirectory(prefix="millpond-")
-        self._start_ms, self._edition, self._running = start_ms, edition, None
+        self._start_ms, self._running = start_ms, None
         self._nodes: dict[tuple[str, str], dict[str, Any]] = {}
-        self._past_doubts: list[RaisedDoubt] = []
         self._shown: dict[str, int] = {}
         try:
             self.running()
@@ -75,7 +73,7 @@ class Pond:
         """Returns the application, and starts it if it has stopped."""
         if self._running is None:
             app = StreamingContext(
-                "pond", directory=self._directory.name, batch_interval=self._interval, edition=self._edition, task_attempts=1
+                "pond", directory=self._directory.name, batch_interval=self._interval, task_attempts=1, show_keys=True
             )
             self.build(app)
             for node in [node for node in app._plan.nodes if node.operator == "answer"]:
@@ -155,7 +153,7 @@ class Pond:
             if self._running is not None:
                 stop(self._running)
         finally:
-            self._past_doubts, self._running = self.doubts(), None
+            self._running = None
 
     def output(self, sink: str) -> list[Any]:
         """Returns all records that a sink has committed. If it has the functions `key` and `value`, these are their results."""
@@ -170,14 +168,6 @@ class Pond:
         shown = self._shown.get(sink, 0)
         return self.output(sink)[shown:]
 
-    def doubts(self) -> list[RaisedDoubt]:
-        """Returns the doubts of all runs so far, also those that are allowed. Replaced sources and sinks raise none of their own."""
-        found = {(one.doubt, one.place): one for one in self._past_doubts}
-        for one in self._running.doubts() if self._running else []:
-            known = found.get((one.doubt, one.place))
-            found[one.doubt, one.place] = dataclasses.replace(one, count=one.count + (known.count if known else 0))
-        return list(found.values())
-
     def state(self, operator: str) -> LiveState[Any, Any]:
         """Returns the committed state of an operator, until the next `crash`. This restarts the pipeline, to get a checkpoint."""
         return self.stop_gracefully().running().state(operator)
@@ -188,7 +178,6 @@ def compare_schedules(
     records: Iterable[tuple[str, Any]],
     *,
     batch_interval: Duration = 1.0,
-    edition: int = 1,
 ) -> dict[str, list[Any]]:
     """Checks that downtime does not change the final results of a pipeline, and returns them by sink.
 
@@ -196,7 +185,7 @@ def compare_schedules(
     each source out of reach until the others have ended, and with crashes. Of pairs that replace each other, such as the updates of a
     table, the last one of each key counts. An `AssertionError` shows the first difference.
     """
-    return _schedules.compare(lambda: Pond(build, batch_interval=batch_interval, edition=edition), list(records))
+    return _schedules.compare(lambda: Pond(build, batch_interval=batch_interval), list(records))
 
 
 def _of_one(tables: list[str], change: object) -> Change[Any]:

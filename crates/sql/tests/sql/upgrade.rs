@@ -87,9 +87,3 @@ fn a_pipeline_with_sql_continues_after_a_kill() {
 fn a_pipeline_with_sql_continues_after_a_stop() {
     SQL.test(Ending::Stopped);
 }
-
-pub(crate) mod edition {
-    pub(crate) fn builder(application: &str, _: &[&str]) -> millpond::Builder {
-        super::api::builder(application)
-    }
-}

@@ -68,7 +68,7 @@ const BEGIN_MS: u64 = 1_800_000_000_000;
 fn run(directory: &Path, first: usize, ending: Ending) -> Vec<BTreeMap<String, f64>> {
     let time = |batch: usize| BatchTime::from_ms(BEGIN_MS + (100 + 3 * first + batch) as u64 * 1000);
     let (clock, (pusher, source)) = (Arc::new(ManualClock::at_ms(time(0).as_ms())), channel::<Sale>());
-    let builder = crate::upgrade::edition::builder("views", &["v5", "v6", "v7"]);
+    let builder = crate::upgrade::api::builder("views");
     let builder =
         builder.directory(directory.join("pond")).clock(clock.clone()).partitions(2).log_segment_bytes(1 << 20);
     let context = builder.checkpoint_interval(seconds(1)).graceful_stop_timeout(LIMIT).open(|graph| {

@@ -8,11 +8,9 @@ mod read;
 mod watch;
 mod write;
 
-#[doc(hidden)]
-pub use numbers::declare_exact_doubles;
 pub use read::from_slice;
 pub use write::to_vec;
 #[doc(hidden)]
-pub use write::{Written, check_nan, may_have_nan};
+pub use write::Written;
 #[doc(hidden)]
 pub use {documents::Documents, watch::Failure};

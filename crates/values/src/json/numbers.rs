@@ -91,6 +91,3 @@ impl<'a> Number<'a> {
         power >= -DECIMAL_PLACES && digits.parse::<u128>().is_ok_and(|digits| digits < 1 << 96)
     }
 }
-
-#[doc(hidden)]
-pub fn declare_exact_doubles() {}

@@ -61,19 +61,6 @@ impl Written {
     }
 }
 
-/// A quick test of encoded values: NaN and infinity have one of these bytes.
-#[doc(hidden)]
-#[inline]
-pub fn may_have_nan(encoded: &[u8]) -> bool {
-    encoded.iter().any(|byte| byte & 0x7f == 0x7f)
-}
-
-#[doc(hidden)]
-#[inline]
-pub fn check_nan(_: bool) -> Result<()> {
-    Ok(())
-}
-
 /// Consecutive entries of a collection.
 #[derive(Default)]
 struct Run {

@@ -93,15 +93,15 @@ fn a_damaged_marker_proves_nothing() {
 #[test]
 fn a_failure_to_note_the_end_is_counted_and_fails_no_append() {
     let (fs, incidents) = (FaultFileSystem::new(), Incidents::default());
-    let (log, _) = incidents.run(|| Ok(open(&fs).unwrap())).unwrap();
+    let (log, _) = incidents.run(|| open(&fs).unwrap());
     log.append(1, b"noted").unwrap();
     for _ in 0..2 {
         // The first write is that of the frame.
         fs.fail(Call::Write, 2, Effect::Fail(EIO));
         log.append(1, b"durable").unwrap();
     }
-    let raised = Vec::from_iter(incidents.counted().iter().map(|raised| (raised.kind, raised.count)));
-    assert_eq!(raised, [(Incident::UnnotedLogEnd, 2)]);
+    let noted = Vec::from_iter(incidents.counted().iter().map(|noted| (noted.kind, noted.count)));
+    assert_eq!(noted, [(Incident::UnnotedLogEnd, 2)]);
 }
 
 #[test]

@@ -129,7 +129,7 @@ pub(super) fn check_steps(
              steps, start once with {} {ON_THE_BUILDER}",
             inbox.shuffle,
             Term(".draining()", "draining=True"),
-            Term(".accept_changed_program()", "accept_changed_program=True"),
+            Term(".accept_changed_program()", "app.accept_changed_program()"),
         )));
     }
     Ok(())

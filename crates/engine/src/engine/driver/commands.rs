@@ -120,7 +120,7 @@ impl Driver {
         let is_fixed = self.is_fixed(batch);
         let legacy = plan.earlier.as_ref().map_or_else(|| Legacy::none().clone(), |earlier| earlier.legacy(is_fixed));
         let incidents = self.reporting.observer.metrics().incidents.clone();
-        let (read, raised) = incidents.watch(|| self.inputs.read(plan));
+        let (read, noted) = incidents.watch(|| self.inputs.read(plan));
         let (inputs, empty) = read?;
         let (incarnation, store) = (self.mailbox.incarnation, self.state.store()?);
         let elapsed_ms = plan.elapsed_ms.unwrap_or(times.interval_ms);
@@ -139,7 +139,7 @@ impl Driver {
             is_fixed,
             legacy,
             incidents,
-            raised,
+            noted,
             inputs,
             empty,
             targets,
@@ -208,7 +208,7 @@ impl Driver {
                     || has_answers && self.journal.plans.answer_bytes() > self.settings.limits.output;
                 let added = self.state.totals.computed(batch, &added, self.machine.committed);
                 if batch > self.machine.committed && !self.is_following() {
-                    self.reporting.observer.raised(batch, std::mem::take(&mut reported.raised));
+                    self.reporting.observer.noted(batch, std::mem::take(&mut reported.noted));
                 }
                 self.reporting.observer.computed(batch, added, *reported, self.clock.now_ms());
                 if let Some(state) = state {

@@ -150,10 +150,10 @@ impl Observer {
     }
 
     /// Counts the incidents of a batch, unless a recovery has computed it again.
-    pub(crate) fn raised(&mut self, batch: BatchTime, raised: Vec<Counted>) {
+    pub(crate) fn noted(&mut self, batch: BatchTime, noted: Vec<Counted>) {
         if self.counted < Some(batch) {
             self.counted = Some(batch);
-            self.metrics.incidents.keep(raised);
+            self.metrics.incidents.keep(noted);
         }
     }
 

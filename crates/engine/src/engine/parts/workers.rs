@@ -64,8 +64,8 @@ pub(crate) struct Job {
     pub(crate) is_fixed: bool,
     pub(crate) legacy: Arc<millpond_connector::Legacy>,
     pub(crate) incidents: Incidents,
-    /// What the sources have raised when they read the plan.
-    pub(crate) raised: Vec<Counted>,
+    /// What the sources have noted when they read the plan.
+    pub(crate) noted: Vec<Counted>,
     pub(crate) inputs: Vec<Input>,
     /// Inputs for a batch without records.
     pub(crate) empty: Vec<Input>,
@@ -212,7 +212,7 @@ impl BatchRunner {
             is_fixed,
             legacy,
             incidents,
-            raised,
+            noted,
             inputs,
             empty,
             targets,
@@ -230,7 +230,7 @@ impl BatchRunner {
         // Dropping the batch's data can run user code too, so it happens inside.
         let compute = || {
             let incidents = Incidents::here();
-            incidents.keep(raised);
+            incidents.keep(noted);
             self.executor.reports.count_with(incidents);
             // Listeners get one event for the whole range, with its last time.
             let listener_clock = listener_clock.map(|listener_clock| (listener_clock, times.last));
@@ -242,14 +242,14 @@ impl BatchRunner {
             if !is_fixed {
                 self.accumulators.iter().try_for_each(Accumulator::check_strays)?;
                 self.joins.iter().try_for_each(JoinedKeys::check)?;
-                store.doubt_key_types()?;
+                store.check_key_types()?;
             }
             Ok(())
         };
-        let (outcome, raised) = self.executor.reports.watch.during(times.last, || incidents.watch(compute));
+        let (outcome, noted) = self.executor.reports.watch.during(times.last, || incidents.watch(compute));
         store.computed(times.last.as_ms());
         let mut reported = self.executor.reports.take();
-        reported.raised = raised;
+        reported.noted = noted;
         reported.output_bytes = outputs.targets.iter().map(|target| target.largest_bytes()).max().unwrap_or(0);
         self.metrics.tasks(reported.retries, reported.second_attempts);
         match outcome {

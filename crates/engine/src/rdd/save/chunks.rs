@@ -169,7 +169,7 @@ pub(crate) fn read_values<T: DeserializeOwned>(
             let Some((value, behind)) = behind.split_at_checked(length) else {
                 return Err(damaged(path, "is damaged: a value is longer than its chunk"));
             };
-            let value = conversion.apply(value).and_then(|bytes| codec::decode::<T>(&bytes)).map_err(Error::from);
+            let value = conversion.apply(value).and_then(|bytes| codec::decode::<T>(&bytes));
             values.push(value.map_err(|error| error.context(format!("{} holds other values", path.display())))?);
             rest = behind;
             if values.len() == chunk_len::<T>() {

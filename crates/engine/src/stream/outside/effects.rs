@@ -73,7 +73,7 @@ impl<'g, K: Key + Clone, R: Value> DStream<'g, (K, R)> {
         graph.add_operator(keyed.clone());
         graph.add_readable(Readable::new::<K, Open<R>>(&name, keyed.clone(), &keyed.access));
         let signals = graph.outside().signals.clone();
-        let outbox = Arc::new(Outbox { operator: name.clone(), calls, signals, state: Mutex::default() });
+        let outbox = Arc::new(Outbox { calls, signals, state: Mutex::default() });
         graph.with_parts(|parts| parts.after_commit.push(outbox.clone()));
         let (job, outside) = (Box::new(jobs(call)), graph.outside());
         let (due, ids_made) = (DueCalls::new::<K>(&graph, &name), AtomicU64::new(0));
@@ -363,7 +363,6 @@ impl OpenCalls {
 
 /// The open requests in memory.
 struct Outbox {
-    operator: Arc<str>,
     calls: Calls,
     signals: Arc<Signals>,
     state: Mutex<OutboxState>,
