@@ -40,7 +40,9 @@ def defined(tree: Path) -> set[str]:
 def shown(tree: Path) -> set[str]:
     """Returns the defined names that occur in code that users are shown."""
     pages = [path for path in tree.glob("docs/**/*.md") if not str(path.relative_to(tree / "docs")).startswith(INTERNAL)]
-    code = [part for page in (tree / "README.md", *pages) for part in re.findall(r"```.*?```|`[^`\n]+`", page.read_text(), re.DOTALL)]
+    code = [
+        part for page in (tree / "README.md", *pages) for part in re.findall(r"```.*?```|`[^`\n]+`", page.read_text(), re.DOTALL)
+    ]
     for pattern in "examples/**/*.rs", "examples/**/*.py", "crates/*/examples/**/*.rs", "crates/*/examples/**/*.py":
         code += (re.sub(r"(//|# ).*", "", text) for text in sources(tree, pattern))
     words = set(re.findall(r"\w+", "\n".join(code)))

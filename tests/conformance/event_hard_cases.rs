@@ -293,7 +293,12 @@ fn et9_if_the_clock_is_slow_the_watermark_stands_and_a_warning_says_why() {
     assert_eq!(pond.output("out"), [(0_u64, 0_u64); 0]);
     let warnings = warnings.of("et9: ");
     assert_eq!(warnings.len(), 2, "for the first record and the tenth: {warnings:?}");
-    assert_eq!(millpond_test_support::incidents(&pond.running().unwrap().prometheus(), "wrong_clock").into_values().sum::<u64>(), 30);
+    assert_eq!(
+        millpond_test_support::incidents(&pond.running().unwrap().prometheus(), "wrong_clock")
+            .into_values()
+            .sum::<u64>(),
+        30
+    );
     assert!(warnings[0].contains("so far ahead of their batch that they do not advance the watermark"), "{warnings:?}");
 }
 

@@ -298,10 +298,7 @@ impl Console {
                 let status = application.status();
                 let summary = Summary::of(&status);
                 serde_json::to_string(&Shown {
-                    summary: Summary {
-                        verdict: summary.verdict.with_lead(application.lead_ms()),
-                        ..summary
-                    },
+                    summary: Summary { verdict: summary.verdict.with_lead(application.lead_ms()), ..summary },
                     incidents: application.incidents(),
                     status,
                     passed_over: application.passed_over(),

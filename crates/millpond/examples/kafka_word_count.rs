@@ -51,9 +51,8 @@ fn main() -> millpond::Result<()> {
     let source = KafkaSource::subscribe(&options.brokers, [&options.input]).utf8().broker_timeout(wait);
     let sink = KafkaSink::to(&options.brokers, &options.output).broker_timeout(wait);
 
-    let mut builder = StreamingContext::builder(&id)
-        .directory(options.directory)
-        .batch_interval(milliseconds(options.batch_ms));
+    let mut builder =
+        StreamingContext::builder(&id).directory(options.directory).batch_interval(milliseconds(options.batch_ms));
     if let Some(batches) = options.checkpoint_every {
         builder = builder.checkpoint_interval(milliseconds(options.batch_ms) * batches);
     }

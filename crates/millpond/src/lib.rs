@@ -120,8 +120,8 @@ pub mod prelude {
     pub use crate::sink::{FileSink, at_least_once};
     pub use crate::source::{FileSource, MalformedRecord};
     pub use crate::{
-        BatchContext, BatchTime, DStream, Graph, Rdd, Running, State, StreamingContext, TextFile, Values,
-        gibibytes, mebibytes, milliseconds, minutes, seconds,
+        BatchContext, BatchTime, DStream, Graph, Rdd, Running, State, StreamingContext, TextFile, Values, gibibytes,
+        mebibytes, milliseconds, minutes, seconds,
     };
     #[cfg(feature = "kafka")]
     pub use millpond_kafka::{KafkaConnection, KafkaSink, KafkaSource, KafkaTopic};

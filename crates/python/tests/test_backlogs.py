@@ -6,7 +6,7 @@ import time
 
 import millpond as mp
 import pytest
-from conftest import lines_in, until
+from conftest import lines_in
 from test_connectors import create, produce
 from test_long_life import Store, application, in_directory, processed  # noqa: F401
 from test_mirrors import wait

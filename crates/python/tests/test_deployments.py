@@ -96,7 +96,10 @@ def test_records_in_a_shuffle_are_finished_by_the_version_that_has_sent_them(sit
     with version(old, only=range(1, 2)).start() as running:
         site.results(running, 8, "read")
     for new, sink in (moved, "out"), (revised, "out"), (lambda euros: old(euros).map_values(abs).revision(2), "renamed"):
-        with pytest.raises(mp.ConfigurationError, match="steps before or after shuffle `by-key`"), version(new, sink).start() as running:
+        with (
+            pytest.raises(mp.ConfigurationError, match="steps before or after shuffle `by-key`"),
+            version(new, sink).start() as running,
+        ):
             site.results(running, 8)
     produce(site.brokers, site.input, KEYS)
     with version(old, draining=True).start() as running:

@@ -541,9 +541,7 @@ def test_pushes_that_open_calls_hold_back_have_a_lag():
 
 def test_without_a_sink_the_failing_request_is_listed():
     def run(*texts):
-        app = mp.StreamingContext(
-            "life", directory="pond", batch_interval=0.05, checkpoint_interval=3600, partitions=1
-        )
+        app = mp.StreamingContext("life", directory="pond", batch_interval=0.05, checkpoint_interval=3600, partitions=1)
         requests = mp.Requests(id_retention=3600)
         app.source("in", requests).map_values(int).answer(requests)
         with pytest.raises(mp.Error, match="many"), app.start() as running:

@@ -4,7 +4,6 @@ import functools
 import itertools
 import math
 import signal
-import threading
 from collections import Counter, OrderedDict, defaultdict, deque
 from decimal import Decimal
 from pathlib import Path

@@ -151,7 +151,9 @@ def test_a_join_counts_records_without_a_row_and_does_not_warn(caplog):
             pond.feed(f"{name}-rows", [mp.KafkaRecord(b"1", b"5")])
             pond.feed(name, [(1, "a number is no text"), ("1", "found")]).tick()
         assert pond.output("last-out") == [("1", ("found", 5))]
-        assert [(kind, count) for kind, _, count in incidents(pond.running())] == [("unmatched_records", count) for count in (2, 1)]
+        assert [(kind, count) for kind, _, count in incidents(pond.running())] == [
+            ("unmatched_records", count) for count in (2, 1)
+        ]
     assert caplog.text == ""
 
 

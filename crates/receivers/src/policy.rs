@@ -5,10 +5,10 @@ use std::fmt::Display;
 use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 
+use millpond_connector::incidents::Incident;
 use millpond_connector::remedy::SKIP;
 use millpond_connector::source::{DataLoss, OwnedRecord};
 use millpond_connector::{Error, ErrorKind, Result};
-use millpond_connector::incidents::Incident;
 
 pub(crate) type Handle = millpond_local::ReceiverHandle<OwnedRecord>;
 

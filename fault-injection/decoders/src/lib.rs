@@ -67,7 +67,7 @@ mod stream {
         pub(crate) mod rows;
     }
 
-    pub(crate) use fingerprint::Fingerprint;
+    pub(crate) use fingerprint::{Fingerprint, without_contents};
 }
 
 // Those of `millpond-local`.
@@ -109,6 +109,7 @@ mod receiver {
     pub(crate) mod decode;
     pub(crate) mod encode;
     mod ids;
+    pub(crate) mod legacy;
     mod numbers;
     pub(crate) mod payload;
     pub(crate) mod plan;

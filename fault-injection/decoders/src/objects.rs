@@ -42,6 +42,19 @@ pub(crate) mod shape {
     pub(crate) struct Shape {
         pub(crate) fields: arrow_schema::Fields,
     }
+
+    /// The targets choose no types for their fields.
+    pub(crate) enum Chosen {}
+
+    impl Chosen {
+        pub(crate) fn of(_: &arrow_schema::Field) -> Option<Chosen> {
+            None
+        }
+    }
+
+    pub(crate) fn new_column(field: &arrow_schema::Field) -> arrow_schema::Field {
+        field.clone()
+    }
 }
 
 pub(crate) mod files {

@@ -86,4 +86,3 @@ fn stored_decimal_keys_stay_apart_while_a_new_operator_merges_them() {
         assert_eq!(resume(&directory, 1000 * round, "10 10.0", both).unwrap(), expected);
     }
 }
-

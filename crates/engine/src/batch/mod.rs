@@ -10,8 +10,8 @@ use std::sync::{Arc, Mutex, PoisonError, Weak};
 
 use crate::exec::{Executor, Pool};
 use crate::rdd::{PERSIST_MEMORY_BYTES, Rdd, RddEnv, Storage};
-use millpond_connector::incidents::Incidents;
 use millpond_connector::error::{Error, Result};
+use millpond_connector::incidents::Incidents;
 use millpond_connector::time::BatchTime;
 
 pub use broadcast::Broadcast;

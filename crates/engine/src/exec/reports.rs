@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 use super::Watch;
 use super::waits::Waits;
 use millpond_connector::Inherited;
-use millpond_connector::incidents::{Incidents, Counted};
+use millpond_connector::incidents::{Counted, Incidents};
 
 /// The reports of all tasks since the last call of [`TaskReports::take`].
 #[derive(Debug, Default)]

@@ -9,9 +9,9 @@ use super::accumulator;
 use super::reports::{EventTime, TaskReport, TaskReports};
 use super::watch::{Watch, Whereabouts, lock};
 use millpond_connector::Legacy;
-use millpond_connector::incidents::Incidents;
 use millpond_connector::error::{Error, Result};
 use millpond_connector::guard::{self, Place};
+use millpond_connector::incidents::Incidents;
 use millpond_connector::time::BatchTime;
 
 /// An external effect of a task, such as changed state or output. It is applied when the task has succeeded and undone
@@ -196,7 +196,10 @@ impl Task {
             Err(_) if lost && !has_left_half => Ok(false),
             Err(error) => {
                 let operator = lock(&self.operator).take();
-                let is_shown = self.reports.zip(operator.as_ref()).is_some_and(|(reports, operator)| reports.shows_keys && !reports.hides(operator));
+                let is_shown = self
+                    .reports
+                    .zip(operator.as_ref())
+                    .is_some_and(|(reports, operator)| reports.shows_keys && !reports.hides(operator));
                 let key = key.filter(|_| is_shown).map(|key| format!("key {key}"));
                 let origin = self
                     .trace

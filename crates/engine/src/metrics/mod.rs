@@ -73,12 +73,13 @@ impl Metrics {
         for noted in self.incidents.counted() {
             let family = &families::INCIDENTS;
             let mut _added = 0;
-            let _label = self.change(family, &format!("{}{}{}", noted.kind.name(), families::AND, noted.place), |value| {
-                if let Value::Number(number) = value {
-                    _added = noted.count.saturating_sub(*number as u64);
-                    *number += _added as f64;
-                }
-            });
+            let _label =
+                self.change(family, &format!("{}{}{}", noted.kind.name(), families::AND, noted.place), |value| {
+                    if let Value::Number(number) = value {
+                        _added = noted.count.saturating_sub(*number as u64);
+                        *number += _added as f64;
+                    }
+                });
             #[cfg(feature = "metrics")]
             facade::add(family, &self.application, &_label, _added);
         }

@@ -8,8 +8,8 @@ use std::sync::Arc;
 use super::combine::CombineTable;
 use super::{Compute, Feed, Key, KeyedExchange, Out, Rdd, in_chunks, shuffle};
 use crate::exec::{Stage, Task};
-use millpond_connector::incidents::{Incident, Incidents};
 use millpond_connector::error::Result;
+use millpond_connector::incidents::{Incident, Incidents};
 
 /// Groups the values of both sides by key, in record order.
 struct CoGroup<K, V, W> {

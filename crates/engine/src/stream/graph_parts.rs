@@ -4,9 +4,9 @@ use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
 use std::time::Duration;
 
-use millpond_connector::incidents::Incidents;
 use millpond_connector::error::{Error, Result};
 use millpond_connector::guard::UserCode;
+use millpond_connector::incidents::Incidents;
 use millpond_connector::remedy::Term;
 use millpond_connector::sink::{AcceptsChange, Shared, Sink};
 

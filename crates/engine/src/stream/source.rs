@@ -13,9 +13,9 @@ use super::scope::Scope;
 use super::{AnySource, BatchRun, DStream, Graph, Outside, Upstream};
 use crate::rdd::{AnyRdd, Rdd, Refused, Screen, SourceRdd, Untyped};
 use millpond_connector::Need;
-use millpond_connector::incidents::Incidents;
 use millpond_connector::error::{Error, ErrorKind, Result};
 use millpond_connector::guard::{Place, UserCode};
+use millpond_connector::incidents::Incidents;
 use millpond_connector::source::{
     Division, FedRecord, FormerPositions, MalformedRecord, NextTime, PartitionPosition, PassedOver, Plan, PlanRequest,
     Prefetch, Replay, SeekTo, Source, SourceEvents, SourcePartition, SourceStart, SourceStatus, Use,

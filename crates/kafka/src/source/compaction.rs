@@ -3,10 +3,10 @@
 use std::collections::HashSet;
 use std::sync::{Mutex, PoisonError};
 
+use millpond_connector::incidents::Incident;
 use millpond_connector::remedy::SKIP_LOSS;
 use millpond_connector::source::DataLoss;
 use millpond_connector::{Error, Result};
-use millpond_connector::incidents::Incident;
 
 use super::fetcher::Fetcher;
 use super::replay::METADATA_LIMIT;

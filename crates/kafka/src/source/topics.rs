@@ -5,7 +5,7 @@ use std::error::Error as _;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use millpond_connector::{Result};
+use millpond_connector::Result;
 use millpond_connector::incidents::Incident;
 
 use super::fetcher::{Fetcher, WatchedTopic};

@@ -5,8 +5,8 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
-use millpond_connector::incidents::{Incident, Incidents};
 use millpond_connector::error::{Error, ErrorKind};
+use millpond_connector::incidents::{Incident, Incidents};
 use millpond_connector::remedy::SKIP_LOST_FILE;
 use millpond_connector::source::{PassedOver, SourceEvents};
 

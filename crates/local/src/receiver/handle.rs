@@ -11,8 +11,8 @@ use super::encode::{Encoder, RawValues};
 use super::intake::Intake;
 use super::lifecycle::Lifecycle;
 use super::positions::RECEIVER;
-use millpond_connector::incidents::Incidents;
 use millpond_connector::error::{Error, ErrorKind, Result};
+use millpond_connector::incidents::Incidents;
 
 /// Stores the records of a [`Receiver`](super::Receiver). Can be cloned and used from any thread.
 ///

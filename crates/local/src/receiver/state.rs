@@ -21,8 +21,8 @@ use super::rate::RateLimiter;
 use super::sequences::{Push, Sequences};
 use super::ticket::{SharedResult, Ticket};
 use super::tracker::{Tracker, Waiting, batch_now};
-use millpond_connector::incidents::Incidents;
 use millpond_connector::error::{Error, ErrorKind, Result};
+use millpond_connector::incidents::Incidents;
 use millpond_connector::source::{BlockId, Plan, PlanRequest, SourceStart, SourceStatus};
 use millpond_connector::time::BatchTime;
 

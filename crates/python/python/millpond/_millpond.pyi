@@ -1,7 +1,7 @@
 """The native module. Its sources are in crates/python/src."""
 
 from collections.abc import Callable, Sequence
-from typing import Any, TypeVar, final
+from typing import Any, final
 
 __all__ = [
     "Channel",

@@ -6,8 +6,7 @@ use millpond_own_loop::{Balance, Options, Payment};
 
 fn main() -> millpond::Result<()> {
     let Options { brokers, input, output, directory } = Options::parse();
-    let builder =
-        StreamingContext::builder("balances").directory(directory).batch_interval(milliseconds(200));
+    let builder = StreamingContext::builder("balances").directory(directory).batch_interval(milliseconds(200));
     let context = builder.open(|graph| {
         graph
             .source("payments", KafkaSource::subscribe(&brokers, [&input]).json::<Payment>())

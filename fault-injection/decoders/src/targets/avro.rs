@@ -64,7 +64,7 @@ fn datum(avro: &Avro, bytes: &[u8]) {
     // A datum may have 100,000 values that take no bytes.
     let limit = (32 << 20) + 1024 * bytes.len();
     let Some(value) = within(limit, bytes, |_| avro.read(bytes)) else { return };
-    within(limit, bytes, |_| avro.read(&avro.evolve(&value)?).map(drop));
+    within(limit, bytes, |_| avro.read(&avro.evolve(&value, false)?).map(drop));
     drop(Json::deserialize(&value));
 }
 

@@ -48,7 +48,7 @@ pub(super) fn run(input: &[u8]) {
     assert!(address.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"/-".contains(&byte)), "{address}");
     // Two bytes make a message, with all its fields.
     let limit = (1 << 20) + 4096 * input.len();
-    let Some(value) = within(limit, input, |_| schema.read(schema, path, body)) else { return };
+    let Some(value) = within(limit, input, |_| schema.read(schema, path, body, false)) else { return };
     drop(Json::deserialize(&value));
     let write = |value: &Value<'_>| {
         let mut out = Vec::new();
@@ -56,7 +56,7 @@ pub(super) fn run(input: &[u8]) {
     };
     // A time may be beyond the calendar.
     let Some(written) = within(limit, input, |_| write(&value)) else { return };
-    match schema.read(schema, &[], &written) {
+    match schema.read(schema, &[], &written, false) {
         Ok(again) => assert_eq!(write(&again).expect("it was written before"), written, "the encoding is not stable"),
         // Writing adds the default values of maps, and the zeros of a negative scale.
         Err(error) => {

@@ -108,7 +108,7 @@ pub(super) fn receivers(input: &[u8]) {
                 positions.pass(bytes).map(|()| positions)
             };
             stable(bytes, decode, |positions| receiver::positions::encode(&positions.iter().collect::<Vec<_>>()));
-            let of_version_1 = |bytes: &[u8]| receiver::positions::from_version_1(Producers::Many, bytes);
+            let of_version_1 = |bytes: &[u8]| receiver::legacy::from_version_1(Producers::Many, bytes);
             if let Some(positions) = watched(bytes, of_version_1) {
                 decode(&positions).expect("just converted");
             }

@@ -4,7 +4,7 @@ use std::path::PathBuf;
 use std::sync::LazyLock;
 use std::time::Duration;
 
-use millpond_connector::incidents::{Incidents};
+use millpond_connector::incidents::Incidents;
 use millpond_connector::remedy::{CALL, ON_THE_BUILDER, setting};
 use millpond_state::StateBackend;
 use millpond_wal::{LogOptions, OnCorruption};

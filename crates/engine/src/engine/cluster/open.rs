@@ -24,8 +24,8 @@ use crate::stream::{Fingerprint, Graph, GraphParts, Home, Readable, Replace};
 use crate::testing::TestHooks;
 use millpond_connector::clock::{Clock, SystemClock};
 use millpond_connector::cluster::{ClusterStorage, IntoClusterStorage, MemberSettings, SHARDS, TaskStorage};
-use millpond_connector::incidents::Incidents;
 use millpond_connector::error::{Error, Result};
+use millpond_connector::incidents::Incidents;
 
 use millpond_connector::remedy::{CALL, setting};
 
@@ -277,7 +277,8 @@ impl Builder<InCluster> {
         let sinks = predecessor.is_some().then(|| tasks.describe_for(count));
         // Reports what is wrong with the pipeline here, and not on a thread of its first task.
         let (mut settings, storage) = tasks.settings_of(tasks.storage.only.as_ref().map_or(0, |only| only.start));
-        let parts = described(&mut settings, &incidents, Some(&storage), Replace::default(), Box::new(&*tasks.describe))?;
+        let parts =
+            described(&mut settings, &incidents, Some(&storage), Replace::default(), Box::new(&*tasks.describe))?;
         let MemberSettings { followers, standbys, directory_retention, .. } = tasks.storage.member;
         let obstacle = obstacle_to_following(&parts);
         if let Some(obstacle) = obstacle.as_ref().filter(|_| followers > 0) {

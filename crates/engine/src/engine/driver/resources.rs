@@ -13,9 +13,9 @@ use crate::engine::task::join::Joining;
 use crate::engine::task::throttle::Throttle;
 use crate::exec::Pool;
 use millpond_connector::cluster::TaskStorage;
-use millpond_connector::incidents::Incidents;
 use millpond_connector::error::Result;
 use millpond_connector::files::FileStore;
+use millpond_connector::incidents::Incidents;
 
 /// The default is for a context that runs alone.
 #[derive(Clone, Default)]

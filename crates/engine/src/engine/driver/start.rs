@@ -80,8 +80,9 @@ impl Opened {
         let Opened { clock, status, bus, metrics, observer, task_traces, .. } = self;
         let since = runtime.now();
         fail::fail_point!("recovery-checkpoint-found");
-        let (mut journal, found) =
-            parts.incidents.run(|| Journal::read(log, manifest, &parts, &settings, &directory, task_traces, &runtime))?;
+        let (mut journal, found) = parts
+            .incidents
+            .run(|| Journal::read(log, manifest, &parts, &settings, &directory, task_traces, &runtime))?;
         journal.run = resources.control.with_version(parts.run.unwrap_or(journal.run));
         let Found { introduced, unplanned, saved_records } = found;
         let manifest = &journal.manifest;

@@ -11,8 +11,8 @@ use crate::listen::{
 };
 use crate::rate::{Backpressure, RateController};
 use crate::stream::AnySource;
-use millpond_connector::incidents::Counted;
 use millpond_connector::error::{Error, Result};
+use millpond_connector::incidents::Counted;
 use millpond_connector::log::BatchPlan;
 use millpond_connector::printable;
 use millpond_connector::source::{SourceEvent, without_record};

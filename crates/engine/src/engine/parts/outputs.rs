@@ -12,9 +12,9 @@ use crate::engine::base::rules::Stored;
 use crate::engine::base::settings::Settings;
 use crate::engine::stored::refusals::SINK;
 use crate::stream::{Epoch, GraphParts, OutputTarget, SinkEntry};
-use millpond_connector::incidents::{Incident, Incidents};
 use millpond_connector::error::Result;
 use millpond_connector::guard::Place;
+use millpond_connector::incidents::{Incident, Incidents};
 use millpond_connector::log::BatchPlan;
 use millpond_connector::sink::{Cursor, Digest, Guarantee, Records, Shared, SourcePositions};
 use millpond_connector::time::BatchTime;
@@ -102,7 +102,15 @@ impl SinkInfo {
         let at_work = at_work.clone();
         Ok((
             info,
-            NamedSink { name, sink, shares, begun: None, busy: Duration::ZERO, at_work, incidents: parts.incidents.clone() },
+            NamedSink {
+                name,
+                sink,
+                shares,
+                begun: None,
+                busy: Duration::ZERO,
+                at_work,
+                incidents: parts.incidents.clone(),
+            },
         ))
     }
 

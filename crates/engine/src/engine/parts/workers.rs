@@ -5,7 +5,7 @@ use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
 use crossbeam_channel::Sender;
-use millpond_connector::incidents::{Incidents, Counted};
+use millpond_connector::incidents::{Counted, Incidents};
 use millpond_state::{Frozen, StateStore};
 
 use super::mailbox::Message;
@@ -151,7 +151,11 @@ impl BatchRunner {
         let mut executor = Executor::new(pool, settings.task_attempts);
         executor.has_accumulators = !parts.accumulators.is_empty();
         executor.speculation = settings.speculation;
-        executor.reports = Arc::new(TaskReports::new(parts.outside.signals.watch.clone(), parts.shared_by_sinks.get(), settings.shows_keys));
+        executor.reports = Arc::new(TaskReports::new(
+            parts.outside.signals.watch.clone(),
+            parts.shared_by_sinks.get(),
+            settings.shows_keys,
+        ));
         Ok(BatchRunner {
             before_outputs: std::mem::take(&mut parts.before_outputs),
             outputs: std::mem::take(&mut parts.outputs),

@@ -6,9 +6,9 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use millpond_connector::Inherited;
-use millpond_connector::incidents::Incidents;
 use millpond_connector::error::{Error, ErrorKind, Result};
 use millpond_connector::guard::{self, Place};
+use millpond_connector::incidents::Incidents;
 use millpond_connector::remedy::ON_THE_BUILDER;
 use millpond_connector::sink::{Cursor, Shared, SinkStart};
 use millpond_connector::time::BatchTime;

@@ -1,9 +1,9 @@
 //! Tables with some rows of another one, with other values, or with other keys.
 
 use millpond_connector::codec::KeyCodec;
-use millpond_connector::incidents::{Incident, Incidents};
 use millpond_connector::error::{Error, ErrorKind};
 use millpond_connector::guard;
+use millpond_connector::incidents::{Incident, Incidents};
 use millpond_state::KeyBytes;
 
 use super::groups::{GROUPS, was_never_added};
@@ -102,7 +102,11 @@ impl<'g, K: Key, R: Value> MaterializedTable<'g, K, R> {
             owners.retain(|(_, row)| row.is_some());
             if owners.len() > 1 && has_tasks {
                 let others = owners.len() as u64 - 1;
-                Incidents::here().at(&*place).note(Incident::ContestedKey, others, "several rows have the same new key");
+                Incidents::here().at(&*place).note(
+                    Incident::ContestedKey,
+                    others,
+                    "several rows have the same new key",
+                );
             } else if owners.len() > 1 && !inherited.of_batch().is_committed {
                 guard::fail(Error::new(ErrorKind::Program, duplicate.clone()));
             }

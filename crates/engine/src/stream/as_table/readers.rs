@@ -9,8 +9,8 @@ use crate::exec::{Stage, Task};
 use crate::rdd::{Bucket, Compute, Feed, Key, KeyedExchange, Out, Value, in_chunks};
 use crate::stream::state::look_up;
 use millpond_connector::codec;
-use millpond_connector::incidents::{Incident, Incidents};
 use millpond_connector::error::{Error, Result};
+use millpond_connector::incidents::{Incident, Incidents};
 use millpond_connector::source::chunk_len;
 
 /// With the flag, the table counts as empty before the batch.

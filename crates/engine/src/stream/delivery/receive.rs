@@ -5,8 +5,8 @@ use std::sync::{Arc, PoisonError, RwLock, RwLockReadGuard, RwLockWriteGuard};
 use std::time::Duration;
 
 use millpond_connector::cluster::Shuffled;
-use millpond_connector::incidents::{Incident, Incidents};
 use millpond_connector::error::Result;
+use millpond_connector::incidents::{Incident, Incidents};
 use millpond_connector::time::BatchTime;
 
 use super::label::unlabelled;
@@ -147,7 +147,11 @@ impl Shuffles {
                 let Ends { id, inbox, .. } = &ends[shuffle];
                 let detail =
                     "records arrive late in this task, and other tasks may have put theirs into an earlier window";
-                Incidents::here().at(&*inbox.shuffle).note(Incident::LaggingShuffle, lagging.contains(id).into(), detail);
+                Incidents::here().at(&*inbox.shuffle).note(
+                    Incident::LaggingShuffle,
+                    lagging.contains(id).into(),
+                    detail,
+                );
             }
             Ok(by_time.into_iter().map(|(time_ms, records)| (time_ms, Arc::new(records))).collect())
         });

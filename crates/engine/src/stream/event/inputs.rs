@@ -3,8 +3,8 @@
 use std::sync::Arc;
 
 use millpond_connector::Legacy;
-use millpond_connector::incidents::{Incident, Incidents};
 use millpond_connector::error::Result;
+use millpond_connector::incidents::{Incident, Incidents};
 use millpond_state::{Operator, PartitionGuard};
 
 use super::mark::Mark;

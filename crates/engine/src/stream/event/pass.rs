@@ -4,8 +4,8 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
-use millpond_connector::incidents::{Incident, Incidents};
 use millpond_connector::error::Result;
+use millpond_connector::incidents::{Incident, Incidents};
 use millpond_connector::{Legacy, controls};
 use millpond_state::{Operator, PartitionGuard, Slot};
 

@@ -4,8 +4,8 @@
 
 use std::sync::Arc;
 
-use millpond_connector::incidents::{Incident, Incidents};
 use millpond_connector::error::{Error, Result};
+use millpond_connector::incidents::{Incident, Incidents};
 use serde::{Deserialize, Serialize};
 
 use super::rules::{CallOf, Holds, Rules};

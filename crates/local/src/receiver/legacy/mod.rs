@@ -6,7 +6,7 @@ use millpond_connector::error::Result;
 use super::positions::{Producers, RECEIVER, encode};
 
 /// Converts the position of a block of version 1.
-pub(super) fn from_version_1(producers: Producers, of_block: &[u8]) -> Result<Vec<u8>> {
+pub(crate) fn from_version_1(producers: Producers, of_block: &[u8]) -> Result<Vec<u8>> {
     if of_block.is_empty() {
         return Ok(Vec::new());
     }

@@ -5,9 +5,9 @@
 
 use std::time::Instant;
 
+use millpond_connector::incidents::Incident;
 use millpond_connector::remedy::option;
 use millpond_connector::{Error, ErrorKind, Result};
-use millpond_connector::incidents::Incident;
 
 use super::ahead::Fact;
 use super::{ACKNOWLEDGE_INTERVAL, Capture};

@@ -170,4 +170,3 @@ impl Running {
         self.console.get().expect("every context with threads of its own has a console").clone()
     }
 }
-

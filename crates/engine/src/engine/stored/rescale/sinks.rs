@@ -4,9 +4,9 @@ use std::path::Path;
 use std::sync::{Arc, PoisonError};
 
 use millpond_connector::cluster::Task;
-use millpond_connector::incidents::Incidents;
 use millpond_connector::error::{Error, Result};
 use millpond_connector::guard::Place;
+use millpond_connector::incidents::Incidents;
 use millpond_connector::sink::Shared;
 
 use super::{OldTask, Predecessor};
