@@ -236,7 +236,7 @@ fn sales<A: Value + Default, B: Value + Default>(
 }
 
 fn average_by_category(events: Events<'_>, out: &Output) {
-    let raises = sales(events.flat_map(|event| step(event, |a| a.category, drop))).flat_map(|(_, sale)| {
+    let raises = sales(events.flat_map(|event| step(event, |a| a.category, drop))).as_events().flat_map(|(_, sale)| {
         Some((sale.auction?.1, (sale.best?.0 - sale.before.unwrap_or(0), usize::from(sale.before.is_none()))))
     });
     out.take(raises.fold_state("prices", (0, 0), |a, b| (a.0 + b.0, a.1 + b.1)).map_values(|(sum, count)| sum / count));

@@ -1,6 +1,6 @@
 //! The hard cases of event time, docs/cases.md. Tables are written as in `event_cases`.
 
-use std::sync::{Arc, Mutex, OnceLock, PoisonError};
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use millpond::event::{Late, Watermarks, Window};
@@ -10,13 +10,11 @@ use millpond::source::{
 };
 use millpond::{BatchTime, DStream, ErrorKind, Result, StreamingContext, milliseconds, minutes, seconds};
 use millpond_testkit::{Collection, TestPond, json};
-use tracing::field::{Field, Visit};
-use tracing::span::{Attributes, Id, Record};
-use tracing::{Event, Level, Subscriber};
 
 use crate::event_cases::Marks::{Bounds, Given};
 use crate::event_cases::{check, numbers, sums};
 use crate::support::*;
+use crate::warnings::Warnings;
 
 /// An hour in 2024.
 const NOON_MS: u64 = 1_714_996_800_000;
@@ -210,59 +208,6 @@ fn pond(queue: &Queue<u64>, name: &'static str, marks: Watermarks) -> TestPond {
         late.map(|late| late.time_ms).sink("late", Collection::new().sink());
         Ok(())
     })
-}
-
-/// The warnings of this process, as `place: message`.
-#[derive(Clone, Default)]
-pub(crate) struct Warnings(Arc<Mutex<Vec<String>>>);
-
-impl Warnings {
-    pub(crate) fn listen() -> &'static Self {
-        static WARNINGS: OnceLock<Warnings> = OnceLock::new();
-        WARNINGS.get_or_init(|| {
-            let warnings = Warnings::default();
-            tracing::subscriber::set_global_default(warnings.clone()).expect("no subscriber is set");
-            warnings
-        })
-    }
-
-    pub(crate) fn of(&self, operator: &str) -> Vec<String> {
-        let all = self.0.lock().unwrap_or_else(PoisonError::into_inner);
-        all.iter().filter_map(|warning| warning.strip_prefix(operator)).map(str::to_owned).collect()
-    }
-}
-
-#[derive(Default)]
-struct Text {
-    operator: String,
-    message: String,
-}
-
-impl Visit for Text {
-    fn record_debug(&mut self, field: &Field, value: &dyn std::fmt::Debug) {
-        if field.name() == "message" {
-            self.message = format!("{value:?}");
-            self.operator = self.message.split('`').nth(1).unwrap_or_default().into();
-        }
-    }
-}
-
-impl Subscriber for Warnings {
-    fn enabled(&self, metadata: &tracing::Metadata<'_>) -> bool {
-        metadata.is_event() && *metadata.level() == Level::WARN
-    }
-    fn new_span(&self, _: &Attributes<'_>) -> Id {
-        Id::from_u64(1)
-    }
-    fn record(&self, _: &Id, _: &Record<'_>) {}
-    fn record_follows_from(&self, _: &Id, _: &Id) {}
-    fn event(&self, event: &Event<'_>) {
-        let mut text = Text::default();
-        event.record(&mut text);
-        self.0.lock().unwrap_or_else(PoisonError::into_inner).push(format!("{}: {}", text.operator, text.message));
-    }
-    fn enter(&self, _: &Id) {}
-    fn exit(&self, _: &Id) {}
 }
 
 #[test]

@@ -67,5 +67,6 @@ mod timeouts;
 mod timers;
 mod user_code;
 mod values;
+mod warnings;
 mod window_model;
 mod windows;

@@ -132,7 +132,7 @@ fn prometheus_scrapes_every_metric_that_alerts_and_dashboard_name_and_no_alert_i
         let rules = prometheus.get("/api/v1/rules").unwrap();
         let groups = rules["data"]["groups"].as_array().unwrap();
         let rules = Vec::from_iter(groups.iter().flat_map(|group| group["rules"].as_array().unwrap()));
-        assert_eq!(rules.len(), 16);
+        assert_eq!(rules.len(), 15);
         // `pending` means that the expression is true, but not for long enough.
         let pending = rules.iter().filter(|rule| rule["state"] != "inactive");
         assert_eq!(pending.map(|rule| rule["name"].clone()).collect::<Vec<_>>(), Vec::<Value>::new());

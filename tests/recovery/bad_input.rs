@@ -131,13 +131,13 @@ fn damage_in_the_log_is_reported_with_its_segment_and_never_skipped() {
 }
 
 #[test]
-fn a_log_cut_short_of_what_was_committed_is_refused_with_both_batches() {
+fn a_log_cut_short_of_what_was_committed_is_refused_with_its_place() {
     // Late enough that the first process's plans are done, so that this commit belongs to a plan in the newest segment.
     let (mut world, mut lineage) = killed_at_commit(26, 12);
-    // The newest segment, after its header. Nothing else in the log shows that it had content.
+    // The newest segment, after its header.
     let segment = segments(&world).last().unwrap().clone();
     let before = change(&segment, |bytes| bytes.truncate(4096));
-    refused(&mut lineage, &mut world, &["sink `out` has committed batch", "the log in", "ends at"]);
+    refused(&mut lineage, &mut world, &["offset 4096", "the file was cut short", "truncate_corrupt_log()"]);
     // The refused start has not written anything that would be in the way.
     let after = segments(&world);
     assert_eq!(after.last(), Some(&segment), "{after:?}");

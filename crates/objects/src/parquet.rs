@@ -10,6 +10,7 @@ use arrow_schema::Schema;
 use bytes::Bytes;
 use millpond_columns::{Columns, Declared, Encoder, check_fields};
 use millpond_connector::files::{FileReader, FileWriter};
+use millpond_connector::remedy::Term;
 use millpond_connector::sink::{Encode, Records, ValueOnly};
 use millpond_connector::{Error, ErrorKind, Result, codec};
 use parquet::arrow::arrow_writer::ArrowWriterOptions;
@@ -62,8 +63,9 @@ impl<T: DeserializeOwned> Parquet<T> {
         if codec::Shape::of::<T>().has_address {
             return Err(Error::configuration(format!(
                 "{} has a network address, whose column would get its bytes instead of its text. Make the field a String, or \
-                 declare it as FieldType::Text in `schema`",
-                std::any::type_name::<T>()
+                 declare it as {} in `schema`",
+                std::any::type_name::<T>(),
+                Term("FieldType::Text", "str")
             )));
         }
         Columns::of::<T>(&self.names)

@@ -102,7 +102,7 @@ pub(crate) fn patch(row: Option<&Datum>, patch: &[u8]) -> Result<Option<Datum>, 
 }
 
 #[pyfunction]
-pub(crate) fn postgres_elements(_column: &str, type_id: u32, text: &str) -> Option<Vec<Option<String>>> {
+pub(crate) fn postgres_elements(type_id: u32, text: &str) -> Option<Vec<Option<String>>> {
     millpond::postgres::elements_of(type_id, text)
 }
 

@@ -67,7 +67,7 @@ TYPES = {
     "instant": Type(
         datetime, INSTANTS, "timestamptz", logical("long", "timestamp-micros"), "google.protobuf.Timestamp", "string"
     ),
-    "span": Type(timedelta, SPANS, "interval", DURATION, "google.protobuf.Duration", "integer"),
+    "span": Type(timedelta, SPANS, "interval", DURATION, "google.protobuf.Duration", "string"),
     "uid": Type(UUID, [UUID(int=2**128 - 2), UUID(int=0)], "uuid", logical("string", "uuid"), "string", "string"),
     "status": Type(Status, [Status.PAID, Status.OPEN], "status", STATUS, "Status", "string"),
     "level": Type(Level, [Level.HIGH, Level.LOW], "int", "int", "int32", "integer"),

@@ -286,16 +286,13 @@ NOON = datetime(2026, 1, 1, 12, tzinfo=timezone.utc)
 
 
 @pytest.mark.parametrize("on", [None, lambda row: row])
-@pytest.mark.parametrize(
-    ("left", "right"),
-    [
-        (Decimal(1), 1),
-        (("a", 1), ("a", 1.0)),
-        (Country.DE, "de"),
-        (Seat(1, 2), (1, 2)),
-        (NOON, NOON.astimezone(timezone(timedelta(hours=1)))),
-    ],
-)
+@pytest.mark.parametrize(("left", "right"), [(("a", 1), ("a", 1.0)), (NOON, NOON.astimezone(timezone(timedelta(hours=1))))])
+def test_equal_numbers_and_instants_meet_in_a_join_of_tables(on, left, right):
+    assert outputs(joined(on), [], [(left, left)], others=[[(right, "x")], []]) == [[], [(left, (left, "x"))]]
+
+
+@pytest.mark.parametrize("on", [None, lambda row: row])
+@pytest.mark.parametrize(("left", "right"), [(Decimal(1), 1), (Country.DE, "de"), (Seat(1, 2), (1, 2))])
 def test_a_join_of_tables_refuses_equal_keys_that_would_not_meet(on, left, right):
     with pytest.raises(mp.TaskFailed, match="Convert one side"):
         outputs(joined(on), [], [(left, left)], others=[[(right, "x")], []])

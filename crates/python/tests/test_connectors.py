@@ -162,13 +162,13 @@ def test_a_cluster_refuses_a_changed_class_of_keys_on_another_disk(brokers, star
     first.until("a count", reader.read)
     assert first.end() == 0, first.said()
     changed = start(KEYED_BY_CLASS, brokers, "id,region")
-    assert changed.wait() == 1 and "Card(id, region)" in changed.said(), changed.said()
+    assert changed.wait() == 78 and "Card(id, region)" in changed.said(), changed.said()
 
 
 def test_two_processes_share_a_count_and_a_third_continues_without_their_disks(brokers, start):
     create(brokers, "shared-in", "shared-out")
     refused = start(CLUSTER.replace('.shuffle("by-word")', ""), brokers, "refused", "0", "2")
-    assert refused.wait() == 1 and ".shuffle(" in refused.said()
+    assert refused.wait() == 78 and ".shuffle(" in refused.said()
     reader, line = Reader(brokers, "shared-out"), "a b c d e f"
     first, second = start(CLUSTER, brokers, "first", "0", "1"), start(CLUSTER, brokers, "second", "1", "2")
     produce(brokers, "shared-in", [line, line])
@@ -347,7 +347,7 @@ def test_a_renamed_count_gets_the_records_that_wait_in_its_shuffle(brokers, star
 def test_a_gather_can_be_removed_when_it_has_run_empty(brokers, start):
     out, deploy = stopped_after_task_1(brokers, start, "emptied", "pairs.gather('all')")
     refused = deploy(range(1, 2), "pairs")
-    assert refused.wait() == 1 and "but 10 records wait in it" in refused.said(), refused.said()
+    assert refused.wait() == 78 and "but 10 records wait in it" in refused.said(), refused.said()
     for count, stream in (20, "pairs.filter(lambda _: False).gather('all').union(pairs)"), (30, "pairs.map(tuple)"):
         produce(brokers, "emptied-in", WORDS)
         new = deploy(range(2), stream)
@@ -358,7 +358,7 @@ def test_a_gather_can_be_removed_when_it_has_run_empty(brokers, start):
 def test_a_shuffle_cannot_take_the_place_of_per_task_before_state(brokers, start):
     _, deploy = stopped_after_task_1(brokers, start, "moved", "pairs.per_task().reduce_state('counts', mp.sum)")
     refused = deploy(range(1, 2), "pairs.shuffle('by-word').reduce_state('counts', mp.sum)")
-    assert refused.wait() == 1 and "the keys of `counts` are divided" in refused.said(), refused.said()
+    assert refused.wait() == 78 and "the keys of `counts` are divided" in refused.said(), refused.said()
 
 
 def test_the_table_of_types_survives_a_kill_in_topics_and_shuffles(brokers, start, tmp_path):
@@ -408,37 +408,25 @@ def test_postgres_gets_each_value_in_its_column_and_in_the_form_of_that_column(p
         return subprocess.check_output([*command, f"SELECT * FROM {table} ORDER BY 1"], text=True).splitlines()
 
     times = tuple(datetime(2026, 3, 1, 11, tzinfo=ZoneInfo(zone)) for zone in ("UTC", "Europe/Berlin"))
-    assert stored("clocks", "utc timestamp, berlin timestamp", times) == ["2026-03-01 11:00:00|2026-03-01 11:00:00"]
-    until("the warning", lambda: "column `berlin` is a timestamp without a zone" in caplog.text)
-    assert "column `utc`" not in caplog.text
-    assert stored("ranges", "chosen int4range, pair int4range", {"chosen": "[1,5]", "pair": (1, 5)}) == ["[1,6)|[1,6)"]
-    until("the warning", lambda: "column `pair` is a range, which includes both ends" in caplog.text)
-    assert "column `chosen`" not in caplog.text
+    assert stored("clocks", "utc timestamp, berlin timestamp", times) == ["2026-03-01 11:00:00|2026-03-01 10:00:00"]
+    assert stored("given", "chosen int4range, octets bytea", {"chosen": "[1,5]", "octets": [1]}) == [r"[1,6)|\x01"]
+    record = {"iso": "2026-04-03", "hex": b"\\", "noon": "12:00 EST", "share": r"\\a"}
+    assert stored("converted", "iso date, hex bytea, noon time, share bytea", record) == [r"2026-04-03|\x5c|12:00:00|\x5c61"]
+    record = {"one": "a", "clock": "12:30", "cut": "ab", "cuts": ["ab"]}
+    assert stored("shortened", 'one "char", clock time, cut "char", cuts "char"[]', record) == ["a|12:30:00|a|{a}"]
+    assert "WARNING" not in caplog.text
     types = "CREATE TYPE floats AS RANGE (subtype = float8); CREATE DOMAIN prices AS floats"
     subprocess.run(["psql", "-Xq", postgres, "-c", types], check=True)
-    record = {"own": (1, 5), "domain": [1, 5], "texts": ["a"], "octets": [1]}
-    assert stored("own", "own floats, domain prices, texts bytea, octets bytea", record) == [r"[1,5]|[1,5]|\x5b2261225d|\x01"]
-    warnings = ("`own` is a range", "`domain` is a range", "`texts` is a bytea")
-    until("the warnings", lambda: all(warning in caplog.text for warning in warnings))
-    assert "column `octets`" not in caplog.text
-    record = {"iso": "2026-04-03", "hex": b"\\", "day": "03/04/2026", "noon": "12:00 EST", "share": r"\\a"}
-    assert stored("guessed", "iso date, hex bytea, day date, noon time, share bytea", record) == [
-        r"2026-04-03|\x5c|2026-03-04|12:00:00|\x5c61"
-    ]
-    guesses = (
-        "`day` is given dates that do not begin with the year",
-        "`noon` is a time without a zone",
-        "`share` is a bytea, which reads",
-    )
-    until("the warnings", lambda: all(warning in caplog.text for warning in guesses))
-    assert "column `iso`" not in caplog.text and "column `hex`" not in caplog.text
-    record = {"one": "a", "clock": "12:30", "cut": "ab", "cuts": ["ab"], "count": 1230, "counts": [123000.5]}
-    columns = 'one "char", clock time, cut "char", cuts "char"[], count time, counts time[]'
-    assert stored("shortened", columns, record) == ["a|12:30:00|a|{a}|12:30:00|{12:30:00.5}"]
-    until("the warnings", lambda: all(f"column `{name}` is" in caplog.text for name in ("cut", "cuts", "count", "counts")))
-    assert "column `one`" not in caplog.text and "column `clock`" not in caplog.text
     for number, (column, value, advice) in enumerate(
         [
+            ("int4range", (1, 5), "is a range"),
+            ("floats", (1, 5), "is a range"),
+            ("prices", [1, 5], "is a range"),
+            ("bytea", ["a"], "is a bytea"),
+            ("date", "03/04/2026", "begin with the year"),
+            ("time", 1230, "number"),
+            ("time[]", [123000.5], "number"),
+            ("bigint", timedelta(seconds=90), "total_seconds"),
             ("timestamptz", 1_700_000_101, "counts from an epoch"),
             ("time", timedelta(milliseconds=120), "a duration is no date"),
             ("bytea[]", [1, 2], "Put the bytes into a list"),
@@ -450,7 +438,6 @@ def test_postgres_gets_each_value_in_its_column_and_in_the_form_of_that_column(p
     columns, values, texts = zip(
         ("interval", span, "00:01:30"),
         ("interval[]", [-span, None], '{"-1 days +23:58:30",NULL}'),
-        ("bigint", span, "90000000"),
         ("bytea", "[1]", r"\x5b315d"),
         ("timestamptz", datetime(2026, 3, 1, 11, tzinfo=ZoneInfo("Europe/Berlin")), "2026-03-01 10:00:00+00"),
         ("numeric[]", [Decimal("1.50"), 10**20 + 1, 10**40], f"{{1.50,{10**20 + 1},{10**40}}}"),

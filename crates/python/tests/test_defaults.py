@@ -2,6 +2,7 @@
 
 import json
 import socket
+import traceback
 import urllib.request
 
 import millpond as mp
@@ -61,21 +62,40 @@ def test_a_record_is_in_no_log_or_error_and_its_key_only_on_request(tmp_path, ca
     assert ("TypeError" in said, CARD in said, "ada@example.com" in said) == (True, False, shows_keys)
 
 
+@pytest.mark.parametrize(
+    ("function", "says"),
+    [
+        (lambda order: int(order["card"]), "with base 10: <value>"),
+        (lambda order: {}[order["card"]], "KeyError: <value>"),
+        (lambda order: {}[order["customer"]], "KeyError: <value>"),
+        (lambda order: order["price"], "KeyError: 'price'"),
+    ],
+)
+def test_an_exception_does_not_quote_the_record(tmp_path, caplog, function, says):
+    put(tmp_path / "in", "a.json", json.dumps({"card": CARD, "customer": 471_100_815}) + "\n")
+    app = application(tmp_path, lambda app: app.source("in", mp.FileSource(tmp_path / "in"), dict).map(function))
+    with pytest.raises(mp.TaskFailed, match=says) as failure, app.start() as running:
+        running.await_termination(60)
+    said = "".join(traceback.format_exception(failure.value)) + caplog.text
+    assert CARD not in said and "471100815" not in said
+
+
 @pytest.mark.parametrize("shows_keys", [False, True])
 def test_the_console_shows_keys_only_on_request(tmp_path, shows_keys):
     def build(app):
-        return app.source("in", channel).running_count("counts")
+        # A key is busy if it has many records in one batch.
+        return app.source("in", channel).flat_map(lambda key: [key] * 100).running_count("counts")
 
-    def status():
+    def status_with_a_busy_key():
+        channel.push_blocking("ada@example.com")
         with urllib.request.urlopen(f"http://{(tmp_path / 'pond/console').read_text()}/status") as page:
-            return json.dumps(json.load(page))
+            status = json.dumps(json.load(page))
+        return '"unit": "records"' in status and status
 
     channel = mp.Channel()
-    with application(tmp_path, build, console="127.0.0.1:0", show_keys=shows_keys).start() as running:
-        for _ in range(20):
-            channel.push_blocking("ada@example.com")
-            running.await_committed(running.progress().planned_ms + 20)
-        assert until("the key", lambda: "ada@example.com" in status()) if shows_keys else "ada@example.com" not in status()
+    with application(tmp_path, build, console="127.0.0.1:0", show_keys=shows_keys).start():
+        status = until("a busy key", status_with_a_busy_key)
+    assert ("ada@example.com" in status, "(not shown)" in status) == (shows_keys, not shows_keys)
 
 
 def test_a_socket_skips_a_malformed_line_on_request(tmp_path):

@@ -19,5 +19,6 @@ def test_a_foreign_key_of_a_subclass_finds_its_row():
 
 def test_equal_decimals_are_one_key_in_the_distinct_count_of_a_window():
     records = [(Decimal(1), 1, 1), (Decimal("1.0"), 1, 1), (Decimal("1.00"), 2, 1)]
-    found = outputs(lambda pairs: timed(pairs).tumbling(10).count_distinct("w"), records, [("z", 0, 13)], [("z", 0, 40)])
+    later = [(Decimal(9), 0, 13)], [(Decimal(9), 0, 40)]
+    found = outputs(lambda pairs: timed(pairs).tumbling(10).count_distinct("w"), records, *later)
     assert [count for batch in found for (key, _), count in batch if key == 1] == [2]

@@ -173,7 +173,7 @@ def test_a_changed_class_of_keys_is_refused_at_the_start(pond, name):
 def test_one_key_of_a_changed_class_is_found_among_many_in_hidden_state(pond):
     test = pond(lambda app: collect(source(app).reduce_state("kept", first).hidden().count()))
     test.feed("in", [(number, 5) for number in range(20_000)]).tick().stop_gracefully()
-    test.feed("in", [(("in a tuple", dataclass("id")(1)), 5)]).tick().stop_gracefully()
+    test.feed("in", [(("in a tuple", dataclass("id")(1)), 5), (0, 5)]).tick().stop_gracefully()
     mp.register(dataclass("id", region=0))
     with pytest.raises(mp.ConfigurationError, match=r"`kept` has keys of the class .*Purse\(id\)"):
         test.tick()

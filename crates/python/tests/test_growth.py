@@ -143,9 +143,12 @@ def test_a_join_of_tables_grows_without_a_word_about_its_own_parts(site, stages)
     with app.start() as running:
         site.until(running, lambda rows: dict(rows)[0] == ["0", "renamed"])
     if stages == [1]:
-        app = joining(site, site.app(1), name="anew")
-        app.removed("sales")
+        refused, app = (joining(site, site.app(1), name="anew") for _ in range(2))
+        refused.removed("sales"), app.removed("sales"), app.accept_changed_program()
         produce(site.brokers, site.input, ["shops 0 anew"])
+        refusal = pytest.raises(mp.ConfigurationError, match="`out` has the rows of `sales`, and reads `anew` now")
+        with refusal, refused.start() as running:
+            running.await_termination(60)
         with app.start() as running:
             site.until(running, lambda rows: dict(rows)[0] == ["0", "anew"])
 

@@ -72,10 +72,8 @@ def test_a_secret_in_a_url_is_refused_and_not_stored(role, connector):
     assert not [path for path in Path("pond").rglob("*") if path.is_file() and b"sesame" in path.read_bytes()]
 
 
-def test_a_tab_in_a_key_is_warned_of_without_control_characters(caplog):
-    with start(channel := mp.Channel(), mp.FileSink("\x1b[31mout")):
-        channel.push_blocking(("tea\t9", 1))
-    until("the warning", lambda: r"a record for \u{1b}[31mout contains a line break or a tab" in caplog.text)
+def test_a_tab_in_a_key_is_escaped():
+    assert write([("tea\t9", 1)]) == ["tea\\t9\t1\n"]
 
 
 @dataclasses.dataclass

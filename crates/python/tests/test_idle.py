@@ -158,7 +158,7 @@ def test_a_changed_class_is_noticed_in_a_single_key_from_a_later_run(pond, monke
         ones.fold_state("counts", 0, int.__add__).map(lambda pair: pair[1]).sink("out", mp.FileSink("out"))
 
     define("Card", "number"), define("Bank", "number")
-    test = pond(build).feed("in", range(1, 11_000)).tick().stop_gracefully().feed("in", [0]).tick()
+    test = pond(build).feed("in", range(1, 11_000)).tick().stop_gracefully().feed("in", [0, 1]).tick()
     (test.crash() if is_killed else test).tick().stop_gracefully().tick().stop_gracefully()
     define("Bank", "number region")
     with pytest.raises(mp.Error, match=r"Bank\(number, region\)"):

@@ -57,7 +57,7 @@ def fed(test, left, right):
 def test_keys_of_different_types_stop_a_join(pond, kind):
     with refusal(JOINS[kind][1]) as stopped:
         fed(pond(joining(kind)), [7], ["7"])
-    assert "`int` among keys of the type `str`" in str(stopped.value)
+    assert "`number` among keys of the type `str`" in str(stopped.value)
     assert fed(pond(joining(kind)), [7], [8]).output("letters") == []
 
 
@@ -122,8 +122,21 @@ def test_a_corrected_program_joins_the_batch_that_was_stopped(pond):
 @pytest.mark.parametrize("kind", ["table", "between", "by time"])
 def test_stored_keys_count_after_a_start(pond, kind):
     test = pond(joining(kind)).feed("other", [(7, "row")]).tick().stop_gracefully()
-    with pytest.raises(mp.ConfigurationError, match=f"`{JOINS[kind][1]}`.*`(int|str)`.*`(int|str)`"):
+    with pytest.raises(mp.ConfigurationError, match=f"`{JOINS[kind][1]}`.*(`number`.*`str`|`str`.*`number`)"):
         test.feed("in", [("7", 1)]).tick()
+
+
+@pytest.mark.parametrize("kind", JOINS)
+def test_none_and_a_second_type_stop_no_join_whose_sides_have_met(pond, kind):
+    test = fed(fed(pond(joining(kind)), [None], [7]), [7], [None])
+    assert fed(fed(test, ["guest"], [8]), [9], ["default"]).output("letters") == []
+
+
+def test_none_and_a_second_type_stop_no_state_within_a_run(pond):
+    test = pond(lambda app: collect(source(app).running_count("counts")))
+    for key in 7, None, "guest", 7:
+        test.feed("in", [key]).tick()
+    assert test.output("out") == [(7, 1), (None, 1), ("guest", 1), (7, 2)]
 
 
 def test_the_stored_keys_of_a_table_show_that_it_has_several_types(pond):

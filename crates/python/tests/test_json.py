@@ -223,10 +223,10 @@ def test_times_keys_and_long_integers_have_forms_that_others_read(tmp_path):
     assert json.loads(*written(tmp_path, [record])) == {"2026-03-01": "2026-03-01T00:00:00+01:00", "paid": 2**200}
 
 
-def test_a_line_break_is_escaped_or_warned_of(tmp_path, caplog):
+def test_a_line_break_is_escaped_unless_the_sink_is_exact(tmp_path):
     assert written(tmp_path / "escaped", [("a\tb", "c\nd\\n")], escape=True) == ["a\\tb\tc\\nd\\\\n"]
-    assert written(tmp_path / "plain", ["c\nd"]) == ["c", "d"]
-    until("the warning", lambda: "Pass escape=True" in caplog.text)
+    assert written(tmp_path / "plain", ["c\nd"]) == ["c\\nd"]
+    assert written(tmp_path / "exact", ["c\nd"], exact=True) == ["c", "d"]
 
 
 Paid = dataclasses.make_dataclass("Paid", [("cents", int)])

@@ -91,9 +91,9 @@ def test_a_window_with_python_functions_keeps_the_order_and_subtracts_what_leave
     assert sums == [[(1, 5)], [(1, 7)], [(1, 2)], [(1, 0)]]
 
 
-def test_numbers_of_different_types_are_different_keys_and_both_zeros_are_one():
+def test_equal_numbers_are_one_key_and_a_bool_is_another():
     counts = outputs(lambda keys: keys.running_count("counts"), [1, 1.0, True, (0.0,), (-0.0,)])
-    assert repr(counts) == "[[((0.0,), 2), (1, 1), (1.0, 1), (True, 1)]]"
+    assert repr(counts) == "[[((0.0,), 2), (1, 2), (True, 1)]]"
 
 
 def test_a_name_of_pyspark_is_answered_with_ours(tmp_path):

@@ -288,7 +288,7 @@ LAP = Lap(took=timedelta(seconds=2), No=5)
 @pytest.mark.parametrize(
     ("annotation", "values", "expected"),
     [
-        (Lap, [LAP, {"took": LAP.took, "No": 5}, {"took": 2, "marks": {1: 2}}], [LAP, LAP, Lap(took=2, marks={1: 2})]),
+        (Lap, [LAP, {"took": LAP.took, "No": 5}, {"took": "PT2S", "marks": {1: 2}}], [LAP, LAP, Lap(took=2, marks={1: 2})]),
         (tuple[Lap, set[date], float | None], [(LAP, {date.min}, float("inf"))], None),
         (list[Sale] | list[Lap], [[LAP], [Sale(Decimal(1))]], None),
         (str | date | None, ["null", None, date.min], None),
@@ -297,6 +297,11 @@ LAP = Lap(took=timedelta(seconds=2), No=5)
 )
 def test_a_type_does_not_change_the_values_that_have_it(tmp_path, annotation, values, expected):
     assert copied(tmp_path, received(values), Memory(), len(values), annotation) == (expected or values)
+
+
+def test_a_number_for_a_duration_stops_the_source(tmp_path):
+    with pytest.raises(mp.ConfigurationError, match="a number for a timedelta, and its unit is unknown"):
+        copied(tmp_path, received([{"took": 2}]), Memory(), 1, Lap)
 
 
 class Login(pydantic.BaseModel):
@@ -322,12 +327,17 @@ def test_a_dead_letter_has_no_excluded_field(tmp_path, is_pushed):
 
 
 @pytest.mark.parametrize(
-    "fail", [lambda one: int(one.password), lambda one: {}[str(one)], pydantic.TypeAdapter(int).validate_python]
+    ("fail", "says"),
+    [
+        (lambda one: int(one.password), "<excluded>"),
+        (lambda one: {}[str(one)], "<excluded>"),
+        (pydantic.TypeAdapter(int).validate_python, "(found Login)"),
+    ],
 )
 @pytest.mark.parametrize("password", ["secret", "it's\n" + "a secret" * 50])
-def test_the_text_of_an_exception_has_no_excluded_field(fail, password):
+def test_the_text_of_an_exception_has_no_excluded_field(fail, says, password):
     [[failed]] = outputs(lambda logins: logins.map(fail).split_errors()[1], [Login(user="ann", password=password)])
-    assert "secret" not in failed.error + failed.traceback and "<excluded>" in failed.error
+    assert "secret" not in failed.error + failed.traceback and says in failed.error
 
 
 def test_the_column_names_of_a_data_frame_are_not_taken_for_its_rows(tmp_path):

@@ -131,7 +131,7 @@ def test_an_uncaught_error_ends_a_service_with_its_code(start):
 
 def test_a_program_ends_with_the_users_line(start):
     program = start(APP + "def parse(word):\n    return int(word)\nwords.map(parse).print()\n" + RUN)
-    assert program.wait() == 1
+    assert program.wait() == 70
     last_frame = program.said().split("millpond.errors.TaskFailed")[-2].split('  File "')[-1]
     assert "in parse\n    return int(word)" in last_frame
 
@@ -171,7 +171,7 @@ words.count().map(lambda _: " ".join(set("abcdefgh"))).sink("out", mp.FileSink("
     assert start(code, PYTHONHASHSEED="1", MILLPOND_FAILPOINTS="files-renamed=kill@3").wait() == -signal.SIGKILL
     assert lines_in(tmp_path / "out")
     second = start(code, PYTHONHASHSEED="2")
-    assert second.wait() == 1
+    assert second.wait() == 78
     assert "deterministic" in second.said()
 
 

@@ -182,7 +182,7 @@ def test_the_ways_out_that_errors_name_work_with_both_commands(brokers, start, t
 
     def fails(**environment):
         program = start(SHARES, brokers, name, **environment)
-        assert program.wait() == 1
+        assert program.wait() == 70
         return program.said(), re.findall(r"run `python -m millpond (.*?)`", program.said())[-1]
 
     def puts_out(values, **environment):
@@ -198,7 +198,7 @@ def test_the_ways_out_that_errors_name_work_with_both_commands(brokers, start, t
     puts_out([100, 50, 25])
     order(f"seek {place} in --to {name}-in/0@999")
     beyond = start(SHARES, brokers, name)
-    assert beyond.wait() == 1 and "999" in beyond.said()
+    assert beyond.wait() == 78 and "999" in beyond.said(), beyond.said()
     order(f"seek {place} in --to {name}-in/0@3")
     puts_out([25])
     order(f"seek {place} in --to 2020-01-01T00:00:00Z"), order(f"skip {place} in {name}-in/0@2")

@@ -254,8 +254,9 @@ def test_late_records_that_no_output_reads_are_counted():
 def test_latest_gives_a_record_the_newest_row():
     with Pond(lambda app: collect(timed(app, "sales").join_table(prices(app).latest())), start_ms=NOON + MINUTE) as pond:
         pond.feed("prices", [price("tea", 1, NOON), price("tea", 2, NOON + 9)]).tick()
-        pond.feed("sales", [(NOON + 5, "tea", 7), (NOON + 5, "jam", 7)]).tick().crash()
-        assert (pond.output("out"), counted(pond)) == ([("tea", (7, 2))], [("unmatched_records", "prices.table", 1)])
+        pond.feed("sales", [(NOON + 5, "tea", 7), (NOON + 5, "jam", 7)]).tick()
+        assert counted(pond) == [("unmatched_records", "prices.table", 1)]
+        assert pond.crash().output("out") == [("tea", (7, 2))]
 
 
 def test_a_stream_with_event_time_cannot_join_a_plain_table():

@@ -195,8 +195,8 @@ def test_the_lag_is_still_shown_after_the_same_process_has_run_with_a_kafka_sink
             until("the offset", lambda count=count: group.committed([TopicPartition("lagging", 0)], 30)[0].offset == count)
 
 
-def test_a_changed_join_of_tables_is_refused_and_a_late_table_is_reported(tmp_path, caplog):
-    def run(left="a", right="b", names="abc", **options):
+def test_a_changed_join_of_tables_and_a_late_table_are_refused(tmp_path):
+    def run(left="a", right="b", names="abc", accepts=False, **options):
         app = mp.StreamingContext("joins", directory=tmp_path, batch_interval=0.02)
         rows = app.source("in", mp.Channel())
         tables = {name: rows.to_table(name) for name in names}
@@ -204,12 +204,16 @@ def test_a_changed_join_of_tables_is_refused_and_a_late_table_is_reported(tmp_pa
             table.updates().for_each_batch(lambda *_: None)
         if "z" in names:
             app.renamed("a", "z")
+        if accepts:
+            app.accept_changed_program()
         app.start().stop_gracefully()
 
     run()
     for change in [{"how": "left"}, {"right": "c"}, {"left": "b", "right": "a"}, {"on": abs}]:
         with pytest.raises(mp.Error, match="`both` had inner join between `a` and `b`, and has"):
             run(**change)
+    with pytest.raises(mp.ConfigurationError, match="the new table `d` would lack the rows that `in` has read") as refusal:
+        run(left="z", names="zbcd")
+    assert str(refusal.value).count("the new table") == 1
+    run(left="z", names="zbcd", accepts=True)
     run(left="z", names="zbcd")
-    until("the warning", lambda: "the new table `d` lacks the rows that `in` has read" in caplog.text)
-    assert caplog.text.count("the new table") == 1

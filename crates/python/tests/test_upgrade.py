@@ -52,7 +52,14 @@ def released(name, folder=FIXTURES / "d796706"):
 
 @archives("*/*-*.tar.xz")
 def test_a_directory_of_a_release_continues_with_the_results_of_that_release(archive, clock, tmp_path):
-    assert continued(archive, clock, tmp_path) == released(archive.name.split("-")[0], archive.parent)
+    name = archive.name.split("-")[0]
+    expected = released(name, archive.parent)
+    if name == "batch_time":
+        # Batch 6 is the first one with timers, and no release has planned it. They fire after its records, and so see two more values.
+        for key, earlier, new in ("a", [1, 3, 17, 2, 25, 28], 33), ("b", [8, 12, 23, 31], 30):
+            expected[5].remove(f"19 {(key, earlier, False, time_ms(6))}")
+            expected[5] = sorted([*expected[5], f"19 {(key, [*earlier, new], False, time_ms(6))}"])
+    assert continued(archive, clock, tmp_path) == expected
 
 
 @archives("*/service.*.tar.xz")
@@ -78,7 +85,7 @@ def test_upserts_stop_until_the_program_keeps_their_keys_and_columns(archive, cl
         assert run(0, "patches")[1:] == (["paid|3"], ["0|1||", "1|1|2|3"])
         return
     for step, way_out in [("patches", "Status"), ("name", "patches")]:
-        log, *rows = run(1, step)
+        log, *rows = run(78, step)
         assert way_out in log.splitlines()[-1] and rows == [["PAID|2"], ["0|1||", "1|1|2|"]]
     assert run(0, "name", "patches")[1:] == (["PAID|3"], ["0|1||", "1|1|2|3"])
 
@@ -113,10 +120,12 @@ def replayed(name, clock, directory):
 
 def test_the_committed_output_of_a_release_stays_and_the_next_batch_is_correct(clock, tmp_path):
     before, after = replayed("corrected", clock, tmp_path)
+    # Each batch adds 4. The release has written 2, because its state became a dict. The replay keeps the `Counter`, and so has 4.
+    assert before[2] == '["sold",{"tea":2}]'
     assert after == [
         '["Withdrawal","1.000000000000000001",89490200001234567891]',
         f'[{{"2024-01-01":"2024-01-01T12:00:00+01:00"}},{10**40},{{"more":1}}]',
-        '["sold",{"tea":6}]',
+        '["sold",{"tea":8}]',
         "1.0",
         '"TypeError: the record fits none of "',
     ]

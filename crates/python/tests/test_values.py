@@ -211,11 +211,16 @@ def test_the_zone_of_a_time_and_a_zone_without_a_name_come_back():
 
 
 @pytest.mark.parametrize(
-    "value", [numpy.datetime64("2026-01-02T03:04:05.000000006"), numpy.timedelta64(90, "ns"), numpy.timedelta64(3, "M")]
+    ("value", "text"),
+    [
+        (numpy.datetime64("2026-01-02T03:04:05.000007006"), "2026-01-02T03:04:05.000007"),
+        (numpy.timedelta64(2090, "ns"), "PT0.000002S"),
+        (numpy.timedelta64(3, "M"), "3 months"),
+    ],
 )
-def test_a_time_of_numpy_without_a_plain_type_comes_back_as_itself(value):
+def test_a_time_of_numpy_without_a_plain_type_comes_back_as_itself(value, text):
     assert repr(decode(encode([value]))) == repr([value])
-    assert json(value) == json(value.item())
+    assert json(value) == json(text)
 
 
 class Overdrawn(Exception):

@@ -172,6 +172,11 @@ impl OperatorShared {
         Ok(())
     }
 
+    /// Lets the first keys have other types than the stored ones.
+    pub(crate) fn await_no_form(&mut self) {
+        self.notes.awaited_form = Mutex::default();
+    }
+
     /// Notes the classes of new keys, and the types of the first ones.
     pub(crate) fn watch_keys<'k>(&self, keys: impl Iterator<Item = &'k [u8]> + Clone) {
         let (Some(known), mut new) = (&self.notes.classes, BTreeSet::new()) else { return };

@@ -72,6 +72,8 @@ pub struct AnySpec {
     pub check_classes: Option<CheckClasses>,
     /// Changed classes and types of keys are noted instead of refused.
     pub accepts_changed_keys: bool,
+    /// New keys may have other types than the stored ones.
+    pub has_keys_of_any_type: bool,
 }
 
 impl<V: StateValue> OperatorSpec<V> {
@@ -206,6 +208,7 @@ impl AnySpec {
             merges_equal_values: false,
             check_classes: None,
             accepts_changed_keys: false,
+            has_keys_of_any_type: false,
         }
     }
 

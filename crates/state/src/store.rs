@@ -213,6 +213,9 @@ impl StateStore {
         if let Some(check) = spec.check_classes {
             operator.check_classes(stored, check, spec.accepts_changed_keys)?;
         }
+        if spec.has_keys_of_any_type {
+            operator.await_no_form();
+        }
         if let Some((work, stored)) = work.zip(stored) {
             if shared.is_frozen() {
                 return Err(Error::misuse(format!("operator `{}` must be opened before a freeze", spec.name)));

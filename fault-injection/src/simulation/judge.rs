@@ -61,7 +61,12 @@ impl World {
     /// Returns whether all expected output is there.
     pub(super) fn is_complete(&self) -> bool {
         // Errors in the output are reported by `judge`.
-        let complete = lines(&self.outside.committed("copy")).and_then(|copied| self.follow(&copied));
+        let complete = lines(&self.outside.committed("copy")).and_then(|copied| {
+            let (kind, _, sink) = OPERATORS[2];
+            let (_, timeouts) = self.expected(sink, Some(kind), &copied, &lines(&self.outside.committed(sink))?);
+            let last_ms = copied.keys().next_back().copied().unwrap_or_default();
+            Ok(self.follow(&copied)? && !timeouts.is_some_and(|model| model.is_overdue(last_ms)))
+        });
         let has_events = !self.plan.events || self.judge_events().unwrap_or(true);
         has_events && (self.producers.is_idle() || !self.takes_pushes()) && complete.unwrap_or(true)
     }
@@ -126,13 +131,13 @@ impl World {
                 records.sort_unstable();
                 records
             };
-            let wanted = self.expected(late, None, &copied);
+            let (wanted, _) = self.expected(late, None, &copied, &Lines::new());
             let found = lines(&self.outside.committed(late))?.into_iter().map(|(at, records)| (at, sorted(records)));
             self.compare(late, found.collect(), wanted)?;
         }
         for (kind, _, sink) in OPERATORS {
-            let wanted = self.expected(sink, Some(kind), &copied);
             let mut found = lines(&self.outside.committed(sink))?;
+            let (wanted, _) = self.expected(sink, Some(kind), &copied, &found);
             found.values_mut().for_each(|lines| lines.sort_unstable());
             self.compare(sink, found, wanted)?;
         }
@@ -145,8 +150,9 @@ impl World {
         }
     }
 
-    /// Returns the expected output of a sink: the records themselves, or the result of an operator of this kind.
-    fn expected(&self, sink: Name, kind: Option<&str>, copied: &Lines) -> Lines {
+    /// Returns the expected output of a sink: the records themselves, or the result of an operator of this kind, with
+    /// that operator's last state. `found` tells in which batches timeouts have come.
+    fn expected(&self, sink: Name, kind: Option<&str>, copied: &Lines, found: &Lines) -> (Lines, Option<Model>) {
         let mut wanted = Lines::new();
         let mut state: Option<Model> = None;
         let now = self.cursors();
@@ -169,8 +175,10 @@ impl World {
             let mut carried = state.clone();
             for at_ms in self.batches_of(number, copied, end_ms) {
                 let records = self.records_of(number, at_ms, copied);
+                let words = Vec::from_iter(records.iter().map(|record| word(record)));
+                let committed = (at_ms > begin_ms).then(|| found.get(&at_ms).map_or(&[][..], Vec::as_slice));
                 let lines = match &mut state {
-                    Some(state) => state.batch(at_ms, &records.iter().map(|record| word(record)).collect::<Vec<_>>()),
+                    Some(state) => state.batch(at_ms, &words, committed),
                     None => records.into_iter().map(str::to_owned).collect(),
                 };
                 if at_ms <= checkpoint_ms {
@@ -182,7 +190,7 @@ impl World {
             }
             state = carried;
         }
-        wanted
+        (wanted, state)
     }
 
     /// Returns the batches that a program has computed, up to `end_ms`: those with records, or all.

@@ -1,6 +1,6 @@
 //! Computes the expected output of each operator from the records of each batch, with plain collections.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use super::pipeline::WINDOW_SLIDES;
 
@@ -11,8 +11,9 @@ pub(super) enum Model {
     Counts(BTreeMap<String, u64>),
     /// The words of the last batches, by batch.
     Window { slide_ms: u64, panes: BTreeMap<u64, Vec<String>> },
-    /// The last batch and the number of occurrences of each word.
-    Timeout { after_ms: u64, words: BTreeMap<String, (u64, u64)> },
+    /// The last batch of each word, and the numbers of occurrences that its state may have. A timeout waits for the input, so it can
+    /// come later than its deadline. 0 stands for a state that has timed out.
+    Timeout { after_ms: u64, words: BTreeMap<String, (u64, BTreeSet<u64>)> },
 }
 
 impl Model {
@@ -25,8 +26,14 @@ impl Model {
         }
     }
 
-    /// Returns the output of a batch, sorted.
-    pub(super) fn batch(&mut self, at_ms: u64, words: &[&str]) -> Vec<String> {
+    /// Returns whether a word must still time out, although its deadline was before `at_ms`.
+    pub(super) fn is_overdue(&self, at_ms: u64) -> bool {
+        let Model::Timeout { after_ms, words } = self else { return false };
+        words.values().any(|(last, counts)| last + after_ms < at_ms && !counts.contains(&0))
+    }
+
+    /// Returns the output of a batch, sorted. `found` is what its sink has committed, if that shows which timeouts it had.
+    pub(super) fn batch(&mut self, at_ms: u64, words: &[&str], found: Option<&[String]>) -> Vec<String> {
         let mut out: Vec<String> = match self {
             Model::Counts(counts) => {
                 words.iter().for_each(|word| *counts.entry((*word).to_owned()).or_default() += 1);
@@ -45,13 +52,21 @@ impl Model {
             }
             Model::Timeout { after_ms, words: known } => {
                 for word in words {
-                    let (last, n) = known.entry((*word).to_owned()).or_default();
-                    (*last, *n) = (at_ms, *n + 1);
+                    let (last, counts) = known.entry((*word).to_owned()).or_insert((0, [0].into()));
+                    (*last, *counts) = (at_ms, counts.iter().map(|n| n + 1).collect());
                 }
-                let is_over = |last: u64| last + *after_ms < at_ms;
-                let over = known.iter().filter(|(_, (last, _))| is_over(*last));
-                let out = over.map(|(word, (_, n))| format!("{word} {n}")).collect();
-                known.retain(|_, (last, _)| !is_over(*last));
+                let mut out = Vec::new();
+                for (word, (_, counts)) in known.iter_mut().filter(|(_, (last, _))| last + *after_ms < at_ms) {
+                    let Some(found) = found else {
+                        counts.insert(0);
+                        continue;
+                    };
+                    let mut lines = counts.range(1..).map(|n| format!("{word} {n}"));
+                    if let Some(line) = lines.find(|line| found.contains(line)) {
+                        out.push(line);
+                        *counts = [0].into();
+                    }
+                }
                 out
             }
         };
@@ -66,7 +81,8 @@ mod tests {
 
     fn run(mut model: Model, batches: &[&[&str]]) -> Vec<String> {
         let batches = batches.iter().enumerate();
-        batches.map(|(number, words)| model.batch(number as u64 + 1, words).join(",")).collect()
+        let offered = ["a 1", "b 1", "b 2"].map(String::from);
+        batches.map(|(number, words)| model.batch(number as u64 + 1, words, Some(&offered)).join(",")).collect()
     }
 
     #[test]
@@ -76,5 +92,16 @@ mod tests {
         assert_eq!(run(Model::new("timeout", 1, 3), &letters), ["", "", "", "", "a 1", "b 2", "", ""]);
         let window = ["a 1,b 1", "a 1,b 2", "a 1,b 2", "b 1", "", "a 1", "a 1", "a 1"];
         assert_eq!(run(Model::new("window", 1, 3), &letters), window);
+    }
+
+    #[test]
+    fn a_timeout_may_wait_but_stays_due() {
+        let mut model = Model::new("timeout", 1, 3);
+        for (at_ms, words) in [(1, &["a"][..]), (9, &[]), (10, &["a"]), (19, &[])] {
+            assert_eq!(model.batch(at_ms, words, Some(&[])), [""; 0]);
+        }
+        assert!(model.is_overdue(14) && !model.is_overdue(13));
+        assert_eq!(model.batch(20, &[], Some(&["a 1".into(), "a 2".into()])), ["a 2"]);
+        assert!(!model.is_overdue(21));
     }
 }

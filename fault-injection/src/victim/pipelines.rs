@@ -71,7 +71,7 @@ pub(super) fn describe(setup: &Setup, graph: &Graph<'_>) -> millpond::Result<Opt
                     .fold_state("counts", 0_u64, |total, count| total + count);
             let counts = match setup.graph_version {
                 0 => counts,
-                version => counts.fold_state(&super::operator_of_version(version), 0_u64, |_, count| count),
+                version => counts.as_events().fold_state(&super::operator_of_version(version), 0_u64, |_, count| count),
             };
             counts.sink_records("out", kafka_sink(setup), encode_count);
         }

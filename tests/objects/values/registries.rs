@@ -22,12 +22,10 @@ fn a_new_type_of_event_fits_a_struct_but_no_enum_and_no_reader_schema() {
     let (source, plain) = (|| KafkaSource::subscribe(brokers(), [&topic]), || registry().decoder::<One<i64>>());
     assert_eq!(first(|graph| graph.source("in", source().with_decoder(plain()))).unwrap().v, 5);
     let (of_enum, of_paid) = (registry().decoder::<Event>(), plain().reader_schema(event("Paid")).unwrap());
-    for error in [
-        first(|graph| graph.source("in", source().with_decoder(of_enum))).unwrap_err(),
-        first(|graph| graph.source("in", source().with_decoder(of_paid))).unwrap_err(),
-    ] {
-        assert!(error.to_string().contains("Refunded"), "{error}");
-    }
+    let error = first(|graph| graph.source("in", source().with_decoder(of_enum))).unwrap_err();
+    assert!(error.to_string().contains("unknown variant, expected `Paid` or `Shipped`"), "{error}");
+    let error = first(|graph| graph.source("in", source().with_decoder(of_paid))).unwrap_err();
+    assert!(error.to_string().contains("Refunded"), "{error}");
 }
 
 #[test]

@@ -40,6 +40,11 @@ impl Ports {
         Err(Error::new(ErrorKind::Retry, format!("no free port on 127.0.0.1 between {LOWEST} and {HIGHEST}")))
     }
 
+    pub(crate) fn overlap(&self, other: &Ports) -> bool {
+        let theirs = [other.clients, other.controller, other.behind_proxy];
+        [self.clients, self.controller, self.behind_proxy].iter().any(|port| theirs.contains(port))
+    }
+
     /// Returns whether all ports are currently free.
     pub(crate) fn are_free(&self) -> bool {
         [self.clients, self.controller, self.behind_proxy]

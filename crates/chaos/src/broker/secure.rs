@@ -56,6 +56,9 @@ impl SecureKafka {
         builder.format_arguments = &["--add-scram", "SCRAM-SHA-512=[name=pond,password=for-tests]"];
         loop {
             let (broker, ports) = (KafkaBroker::prepare(distribution::fetch()?, &builder)?, Ports::free()?);
+            if ports.overlap(&broker.ports) {
+                continue;
+            }
             let [sasl, mtls, unencrypted] =
                 [ports.clients, ports.controller, ports.behind_proxy].map(|port| format!("127.0.0.1:{port}"));
             let secure = SecureKafka { broker, sasl, mtls, unencrypted };

@@ -54,7 +54,7 @@ pub(crate) fn work(options: WorkerOptions) -> Result<ExitCode> {
                     let new = ones.sum();
                     Some((state.map_or(0, |(total, _)| total) + new, new))
                 })
-                .sink_key_value("counts-out", FileSink::text(&options.output), |(word, (total, new))| {
+                .sink_key_value("counts-out", FileSink::text(&options.output).exact(), |(word, (total, new))| {
                     (word.clone(), format!("{total}\t+{new}"))
                 });
             Ok(())

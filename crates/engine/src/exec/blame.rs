@@ -18,8 +18,14 @@ struct Blamed<'k, K: Serialize>(&'k K);
 impl<K: Serialize> Drop for Blamed<'_, K> {
     #[cold]
     fn drop(&mut self) {
-        KEY.set(guard::caught(|| serde_json::to_string(self.0).ok()).unwrap_or_default());
+        blame(self.0);
     }
+}
+
+/// Notes the key for which a function has panicked or returned an error.
+#[cold]
+pub(crate) fn blame<K: Serialize>(key: &K) {
+    KEY.set(guard::caught(|| serde_json::to_string(key).ok()).unwrap_or_default());
 }
 
 /// Calls a function of the user for a key.

@@ -125,7 +125,7 @@ impl<K, S> Updated<K, S> {
     }
 }
 
-impl<K, V, S: Value> Updates<'_, K, V, S> {
+impl<K: serde::Serialize, V, S: Value> Updates<'_, K, V, S> {
     /// Calls `f(key, new values, old state)` for each key, and stores the state that it returns. `None` removes the key.
     ///
     /// ```
@@ -156,7 +156,7 @@ impl<K, V, S: Value> Updates<'_, K, V, S> {
             };
             let stored = self.state.get_mut(self.slots[position]);
             let had_state = stored.is_some();
-            let updated = f(&key, new, stored.take())?;
+            let updated = f(&key, new, stored.take()).inspect_err(|_| crate::exec::blame::blame(&key))?;
             if let Some(updated) = &updated {
                 made.kept.push((key, updated.clone()));
             } else if had_state {

@@ -1,8 +1,9 @@
-"""Keeps excluded fields out of errors and dead letters."""
+"""Keeps the values of records out of errors, and excluded fields out of dead letters too."""
 
 import contextlib
 import contextvars
 import functools
+import itertools
 import re
 import sys
 from collections.abc import Collection, Iterable, Iterator
@@ -10,6 +11,9 @@ from enum import Enum
 from typing import Any
 
 from millpond import _codec, _libraries, _millpond, _publish
+
+QUOTED = r""""(?:[^"\\\n]|\\.)*"|(?<!\w)'(?:[^'\\\n]|\\.)*'(?!\w)"""
+_MOST_TEXTS = 100_000
 
 
 def _publish_once(value: object) -> None:
@@ -26,6 +30,20 @@ def redacted(message: str, arguments: Iterable[object]) -> str:
     if not (texts := set(filter(None, _texts(left_out)))):
         return message
     return re.sub("|".join(map(_pattern, sorted(texts, key=len, reverse=True))), "<excluded>", message)
+
+
+def without_quotes(headline: str, arguments: Iterable[object]) -> str:
+    """Hides what an exception quotes of a function's arguments, as `int` and a `KeyError` do. Other quotes, such as names, stay."""
+    texts = list[str]()
+    with contextlib.suppress(Exception):  # Between two functions, a record can be any object.
+        texts.extend(itertools.islice(_texts(list(arguments)), _MOST_TEXTS))
+    values = "\0".join(texts)
+
+    def hide(found: re.Match[str]) -> str:
+        shown = found[0].strip("'\"")
+        return "<value>" if shown and re.search(rf"(?<!\w){re.escape(shown)}(?!\w)", values) else found[0]
+
+    return re.sub(rf"{QUOTED}|(?<=^KeyError: )\d+$", hide, headline)
 
 
 def _texts(value: Any) -> Iterator[str]:

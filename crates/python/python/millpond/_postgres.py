@@ -62,7 +62,7 @@ _OF_TEXT: dict[type, _parse.Parse] = {
 
 
 def _array(type_id: int, element: _parse.Parse, text: str) -> list[Any]:
-    if (parts := _millpond.postgres_elements("", type_id, text)) is None:
+    if (parts := _millpond.postgres_elements(type_id, text)) is None:
         raise ValueError("it is not an array")
     parse = functools.partial(_array, type_id, element) if text.endswith("}}") else element
     return [None if part is None else parse(part) for part in parts]

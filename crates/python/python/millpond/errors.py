@@ -11,7 +11,7 @@ from collections.abc import Sequence
 from types import TracebackType
 from typing import Any, NamedTuple
 
-from millpond._excluded import redacted
+from millpond._excluded import QUOTED, redacted, without_quotes
 from millpond._libraries import without_input
 
 
@@ -142,7 +142,6 @@ class _RecordFailed(Exception):
         self.can_be_split = True
 
 
-_QUOTED = r""""(?:[^"\\\n]|\\.)*"|(?<!\w)'(?:[^'\\\n]|\\.)*'(?!\w)"""
 _PACKAGE = os.path.dirname(__file__) + os.sep
 _KINDS: dict[str, type[Error]] = {
     "Configuration": ConfigurationError,
@@ -152,8 +151,8 @@ _KINDS: dict[str, type[Error]] = {
     "Stopped": StoppedError,
     "TakenOver": StoppedError,
 }
-# The newest exceptions of functions, each with the text that the engine knows it by.
-_explained: deque[tuple[str, BaseException]] = deque(maxlen=32)
+# The newest exceptions of functions, each with the text that the engine knows it by, and with whether it quotes a record.
+_explained: deque[tuple[str, BaseException, bool]] = deque(maxlen=32)
 
 
 def _users_frames(error: BaseException) -> TracebackType | None:
@@ -185,13 +184,15 @@ def _explain(error: BaseException, arguments: Sequence[tuple[str, object]]) -> s
         if error.can_be_split:
             way_out = "To get such records as a second stream and go on, call .split_errors() after this function"
         arguments, origin, error = [("record", error.record)], error.origin, error.__cause__
-    lines = [_headline(error, *(value for _, value in arguments))]
+    values = [value for _, value in arguments]
+    headline = _headline(error, *values)
+    lines = [without_quotes(headline, values)]
     lines += [f"  origin: {origin}"] if origin else []
     frames = traceback.extract_tb(_users_frames(error))
     # The first frame is the function that the pipeline was given. Later ones may be in libraries.
     lines += [f'  File "{frame.filename}", line {frame.lineno}, in {frame.name}: {frame.line}' for frame in frames[:1]]
     text = "\n".join(lines if _says_later(error) else [*lines, way_out])
-    _explained.append((text, error))
+    _explained.append((text, error, lines[0] != headline))
     return text
 
 
@@ -210,24 +211,25 @@ def _failed(record: object, error: Exception, origin: str | None) -> Failed:
 
 def _without_steps(message: str) -> str:
     """Removes the steps that the package adds to the name of a stream, and the engine's type before a declared one. Texts stay."""
-    message = re.sub(rf"({_QUOTED})|\.try_map(?:_chunks|_partitions|_batch)?(?![\w/-])", r"\1", message)
-    message = re.sub(rf"({_QUOTED})|\.for_each_rdd(?![\w/-])", lambda found: found[1] or ".for_each_batch", message)
+    message = re.sub(rf"({QUOTED})|\.try_map(?:_chunks|_partitions|_batch)?(?![\w/-])", r"\1", message)
+    message = re.sub(rf"({QUOTED})|\.for_each_rdd(?![\w/-])", lambda found: found[1] or ".for_each_batch", message)
     return re.sub(r"\b(stores|wants) [^`]*? declared as ", r"\1 ", message)
 
 
-def _spelled(message: str) -> tuple[str, BaseException | None]:
-    """Shortens a message of the engine around the text of an exception, which is the user's. Also returns that exception."""
-    for text, cause in reversed(list(_explained)):
+def _spelled(message: str) -> tuple[str, BaseException | None, bool]:
+    """Shortens a message of the engine around the text of an exception, which is the user's. Also returns that exception, and
+    whether it quotes a record."""
+    for text, cause, quotes_record in reversed(list(_explained)):
         if text in message:
-            return text.join(map(_without_steps, message.split(text))), cause
-    return _without_steps(message), None
+            return text.join(map(_without_steps, message.split(text))), cause, quotes_record
+    return _without_steps(message), None, False
 
 
 def _of_engine(kind: str, message: str) -> Error:
     """Returns the exception for an error of the engine. If a function has caused it, its traceback ends in that function."""
-    message, cause = _spelled(message)
+    message, cause, quotes_record = _spelled(message)
     if cause is None:
         return _KINDS.get(kind, RestartError)(message)
     error = (StoppedError if kind == "Stopped" else TaskFailed)(message).with_traceback(_users_frames(cause))
-    error.__cause__ = cause.with_traceback(_users_frames(cause))
+    error.__cause__ = None if quotes_record else cause.with_traceback(_users_frames(cause))
     return error

@@ -147,10 +147,14 @@ impl<'g, K: Key, R: Value> MaterializedTable<'g, K, R> {
         MaterializedTable { place: place.in_scope(Scope::WholeKeys), operator, number, has_generations: true }
     }
 
-    /// Notes the table's name within a source of several. It is public for the Python package.
+    /// Notes that the table copies one of a source, with its name there if the source has several. The source decides the types of the
+    /// keys, and a new copy replaces all rows. It is public for the Python package.
     #[doc(hidden)]
     pub fn in_source(self, name: Option<String>) -> Self {
-        self.place.graph.with_parts(|parts| parts.tables[self.number].in_source = name);
+        self.place.graph.with_parts(|parts| {
+            parts.tables[self.number].in_source = name;
+            parts.take_keys_of_any_type(&self.operator.name);
+        });
         self
     }
 }

@@ -24,6 +24,8 @@ pub(crate) struct KeyType {
     /// Stored keys have 19 and 19.0 apart.
     splits_equal_values: AtomicBool,
     operators: Mutex<Vec<String>>,
+    /// The operators whose new keys may have other types than the stored ones.
+    of_any_type: Mutex<Vec<String>>,
     /// With whether this start accepts a change.
     check_classes: OnceLock<(CheckClasses, bool)>,
 }
@@ -60,10 +62,20 @@ impl KeyType {
         let (check, accepts_change) = self.check_classes.get().copied().unzip();
         (spec.key_codec, spec.check_classes) = (Some(self.codec()), check);
         spec.accepts_changed_keys = accepts_change.unwrap_or(false);
+        let owner = spec.name.split('/').next().unwrap_or_default();
+        spec.has_keys_of_any_type =
+            self.of_any_type.lock().unwrap_or_else(PoisonError::into_inner).iter().any(|name| name == owner);
     }
 }
 
 impl GraphParts {
+    /// Lets the new keys of an operator have other types than its stored ones.
+    pub(crate) fn take_keys_of_any_type(&self, operator: &str) {
+        for keys in &self.key_types {
+            keys.of_any_type.lock().unwrap_or_else(PoisonError::into_inner).push(operator.to_owned());
+        }
+    }
+
     /// Returns the shape of the keys of an operator or a shuffle, if it has keys.
     pub(crate) fn key_shape(&self, name: &str) -> Option<&Shape> {
         let is_of = |keys: &&Arc<KeyType>| {
@@ -115,6 +127,7 @@ impl Graph<'_> {
                     is_exact: false.into(),
                     splits_equal_values: false.into(),
                     operators: Mutex::default(),
+                    of_any_type: Mutex::default(),
                     check_classes: OnceLock::new(),
                 });
                 parts.key_types.push(new.clone());

@@ -42,7 +42,7 @@ impl Capture<'_> {
         }
         let detail = format!(
             "an update has changed a primary key of table {}, and the log omits a large value. The one in the table can be \
-             newer. Set REPLICA IDENTITY FULL",
+             newer",
             table.label
         );
         self.handle.incidents().note(Incident::MovedRowValue, 1, detail);

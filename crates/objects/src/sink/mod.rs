@@ -1,9 +1,10 @@
 //! [`ObjectSink`]: writes objects of a sensible size, exactly once.
 
+#[cfg(feature = "parquet")]
+mod parquet;
+
 use std::fmt;
 use std::path::Path;
-#[cfg(feature = "parquet")]
-use std::sync::Arc;
 #[cfg(feature = "parquet")]
 use std::sync::atomic::Ordering;
 use std::time::Duration;
@@ -15,15 +16,11 @@ use millpond_connector::sink::{
 };
 use millpond_connector::{BatchTime, Error, ErrorKind, Result};
 use millpond_local::{CsvCells, CsvOptions, FileSink};
-#[cfg(feature = "parquet")]
-use serde::de::DeserializeOwned;
 
 use crate::commits::Commits;
 use crate::files::ObjectFiles;
 use crate::format::{Format, Stage};
 use crate::outbox::Outbox;
-#[cfg(feature = "parquet")]
-use crate::parquet::Parquet;
 use crate::requests::LIMIT;
 use crate::shipper::{Schedule, Shipper, check_age};
 
@@ -96,7 +93,7 @@ impl From<&Path> for ObjectFiles {
 impl ObjectSink {
     /// Stages encoded rows for a table. The table has the files: those of the sink only carry its name.
     #[cfg(feature = "tables")]
-    pub(crate) fn table(table: Arc<dyn crate::format::Table>) -> Self {
+    pub(crate) fn table(table: std::sync::Arc<dyn crate::format::Table>) -> Self {
         ObjectSink::new(ObjectFiles::at(table.name()), Text, Format::Table(table))
     }
 
@@ -164,84 +161,6 @@ impl ObjectSink<Json> {
     /// Writes newline-delimited JSON: one line per record.
     pub fn json(files: impl Into<ObjectFiles>) -> Self {
         ObjectSink::new(files.into(), Json, Format::Json)
-    }
-}
-
-#[cfg(feature = "parquet")]
-impl<T: DeserializeOwned> ObjectSink<Parquet<T>> {
-    /// Writes Parquet files, which Spark, Trino, DuckDB and Polars read. Needs the feature `parquet`.
-    ///
-    /// A struct has a column for each field. The elements of a tuple are columns too, and a struct in it contributes its own.
-    /// Times, dates, decimals and UUIDs get columns of their types, and enums with data become JSON text.
-    /// `docs/connectors` has the whole table.
-    ///
-    /// ```
-    /// use millpond::objects::{ObjectSink, Parquet};
-    /// use serde::{Deserialize, Serialize};
-    ///
-    /// #[derive(Serialize, Deserialize)]
-    /// struct Order {
-    ///     shop: String,
-    ///     cents: u64,
-    /// }
-    ///
-    /// let orders: ObjectSink<Parquet<Order>> = ObjectSink::parquet("s3://shop/orders");
-    /// ```
-    pub fn parquet(files: impl Into<ObjectFiles>) -> Self {
-        ObjectSink::new(files.into(), Parquet::new(), Format::Text).described()
-    }
-
-    /// Names the columns of records that are tuples or single values. Default: `_1`, `_2` ..., or `value`.
-    ///
-    /// ```
-    /// use millpond::objects::{ObjectSink, Parquet};
-    ///
-    /// let counts: ObjectSink<Parquet<(String, u64)>> = ObjectSink::parquet("s3://shop/counts").columns(["word", "total"]);
-    /// ```
-    pub fn columns<N: Into<String>>(mut self, names: impl IntoIterator<Item = N>) -> Self {
-        self.encoder.names = names.into_iter().map(Into::into).collect();
-        self.described()
-    }
-
-    /// Declares the columns of records whose type does not show them. It replaces `columns`.
-    ///
-    /// A map or a struct fills them by name, and a tuple by position. A record that does not fit fails its batch.
-    ///
-    /// ```
-    /// use millpond::objects::{FieldType, ObjectSink, Parquet};
-    ///
-    /// let orders: ObjectSink<Parquet<serde_json::Value>> =
-    ///     ObjectSink::parquet("s3://shop/orders").schema([("shop", FieldType::Text), ("cents", FieldType::I64)]);
-    /// ```
-    pub fn schema<N: Into<String>>(mut self, fields: impl IntoIterator<Item = (N, crate::FieldType)>) -> Self {
-        self.encoder.declared = Some(millpond_columns::Declared::new(fields));
-        self.described()
-    }
-
-    /// Stores a column as a timestamp, a date, a decimal or a UUID. A value that cannot be converted fails its batch.
-    ///
-    /// All columns then have the types of a table, so unsigned numbers become signed. `lines.price` names a field inside a column.
-    ///
-    /// ```
-    /// use millpond::objects::{ColumnType, ObjectSink, Parquet};
-    ///
-    /// let days: ObjectSink<Parquet<String>> = ObjectSink::parquet("s3://shop/days").column_type("value", ColumnType::Date);
-    /// ```
-    pub fn column_type(mut self, name: impl Into<String>, to: crate::ColumnType) -> Self {
-        self.encoder.types.insert(name.into(), to);
-        self.described()
-    }
-
-    /// Says that the numbers of a field are the members of an enum. A column of text gets their names.
-    #[doc(hidden)]
-    pub fn enum_members(mut self, name: String, members: Vec<(i64, String)>) -> Self {
-        self.encoder.members.insert(name, crate::shape::Chosen::Members(members));
-        self.described()
-    }
-
-    fn described(mut self) -> Self {
-        self.format = Format::Parquet(self.encoder.describe().map_err(Arc::new), Arc::default());
-        self
     }
 }
 
