@@ -24,7 +24,7 @@ fn ml14_a_model_reaches_both_tasks_through_kafka_and_outlives_their_machine() {
         let running = app.start(move |graph| {
             let (model, task) = (in_graph.model(graph).unwrap(), graph.task_number());
             let lines = graph.source("lines", KafkaSource::subscribe(brokers(), [input]).utf8());
-            let scores = lines.with_model(&model, move |trees, _| format!("task {task}: {}", trees.score(&[])));
+            let scores = lines.with_model(&model, move |trees, _| format!("task {task}: {}", trees.score(&[0.0])));
             scores.sink("out", KafkaSink::to(brokers(), output));
         });
         (deploy, running)

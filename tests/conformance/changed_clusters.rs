@@ -252,8 +252,9 @@ fn the_shuffle_before_state_of_single_tasks_cannot_get_another_type_of_keys() {
 fn another_version_is_warned_of_state_that_depends_on_the_key_function_of_a_shuffle() {
     let warnings = crate::warnings::Warnings::listen();
     let warns = |name| warnings.of("").iter().any(|warning| warning.contains(&format!("continues `{name}`")));
-    let program: Program =
-        |pairs| counted(counted(pairs.shuffle("spread"), "at-home").map(|pair| pair).per_task(), "in-any-task");
+    let program: Program = |pairs| {
+        counted(counted(pairs.shuffle("spread"), "at-home").as_events().map(|pair| pair).per_task(), "in-any-task")
+    };
     let mut app = Application::new(2);
     for (round, version, is_warned) in [(1, "one", false), (2, "one", false), (3, "two", true)] {
         app.storage.member.program_version = Some(version.into());

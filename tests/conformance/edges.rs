@@ -115,14 +115,15 @@ fn counts_of_windows_where_nothing_is() {
 
 #[test]
 fn a_window_of_a_window_covers_the_slides_of_the_first() {
-    let nested =
-        run(ones("1 2 3 4 5 6 7 8"), 8, |s| s.window("a", seconds(2), seconds(2)).window("b", seconds(4), seconds(2)));
+    let nested = run(ones("1 2 3 4 5 6 7 8"), 8, |s| {
+        s.window("a", seconds(2), seconds(2)).as_events().window("b", seconds(4), seconds(2))
+    });
     let expected: Vec<Vec<i64>> =
         vec![vec![], vec![1, 2], vec![], vec![1, 2, 3, 4], vec![], vec![3, 4, 5, 6], vec![], vec![5, 6, 7, 8]];
     assert_eq!(nested, expected);
     // A record in two inner windows counts in both.
     let twice = run(ones("1 · · ·"), 4, |s| {
-        s.window("a", seconds(2), seconds(1)).count_by_window("b", seconds(2), seconds(2))
+        s.window("a", seconds(2), seconds(1)).as_events().count_by_window("b", seconds(2), seconds(2))
     });
     assert_eq!(twice, [vec![], vec![2_u64], vec![], vec![0]]);
 }
@@ -338,8 +339,9 @@ fn e1_a_window_can_be_remembered_and_is_sliced_by_its_slide() {
 /// Nested windows. The outer ones slide less often, and one has no output, so that in most batches only windows ask for
 /// data.
 fn nested(s: DStream<'_, i64>) -> DStream<'_, i64> {
-    let inner = s.window("inner", seconds(2), seconds(1)).map(|n| (n % 2, n));
+    let inner = s.window("inner", seconds(2), seconds(1)).as_events().map(|n| (n % 2, n));
     let sums = inner.reduce_by_key_and_window_incremental("middle", sum, |a, b| a - b, seconds(2), seconds(2));
+    let sums = sums.as_events();
     let _ = sums.clone().window("aside", seconds(4), seconds(2));
     sums.map(|(_, n)| n).reduce_by_window("outer", sum, seconds(8), seconds(4))
 }

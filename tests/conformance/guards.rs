@@ -36,7 +36,7 @@ fn new_directories_with_records_are_private_and_others_keep_their_mode() {
 }
 
 #[test]
-fn near_misses_are_refused_but_data_in_a_directory_named_tilde_is_used() {
+fn near_misses_are_refused_and_a_directory_named_tilde_needs_a_dot() {
     millpond_test_support::in_own_process(|| {
         let place = tempfile::tempdir().unwrap();
         std::env::set_current_dir(place.path()).unwrap();
@@ -57,6 +57,6 @@ fn near_misses_are_refused_but_data_in_a_directory_named_tilde_is_used() {
         }
         assert_eq!(fs::read_dir(".").unwrap().count(), 1, "only `pond` was created");
         run(builder("./~/pond"), "./~/out").unwrap();
-        run(builder("~/pond"), "~/out").unwrap();
+        assert_eq!(run(builder("~/pond"), "~/out").unwrap_err().kind(), ErrorKind::Configuration);
     });
 }

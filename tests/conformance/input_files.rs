@@ -60,7 +60,7 @@ impl Files {
             self.bench.builder().checkpoint_interval(minutes(60)).open(|graph| {
                 let hits = graph.source("hits", self.source().batch_limit_bytes(1000).json::<u64>());
                 let hits = hits.event_time("time", |at_s| at_s * 1000, Watermarks::ascending());
-                let counts = hits.map(|_| ((), 1_u64)).tumbling(minutes(1)).reduce("counts", |a, b| a + b);
+                let counts = hits.map(|_| ((), 1_u64)).tumbling(minutes(1)).reduce("minutes", |a, b| a + b);
                 let (counts, late) = counts.split_late::<((), u64)>();
                 counts.map(|(_, count)| count).sink("counts", self.bench.collection.sink());
                 late.map(|late| late.time_ms).sink("late", self.bench.collection.sink());

@@ -120,7 +120,7 @@ fn an_answer_waits_until_the_running_batch_has_committed() {
 #[test]
 fn wrong_names_and_types_are_refused_with_the_right_ones() {
     let bench = Bench::new();
-    let running = start(&bench, "·", |words| sums(words).window("recent", seconds(2), seconds(1)));
+    let running = start(&bench, "·", |words| sums(words).as_events().window("recent", seconds(2), seconds(1)));
     let error = running.state::<String, i64>("sum").unwrap_err();
     assert_eq!(error.kind(), ErrorKind::Configuration);
     assert!(error.to_string().contains("no operator `sum`") && error.to_string().contains("`sums`"), "{error}");
@@ -144,7 +144,7 @@ fn kinds(words: Words<'_>, is_served: bool) -> Words<'_> {
     let (keep, long, short) = (|_: &String, sum: &i64| *sum > 0, seconds(2), seconds(1));
     let trend = last.reduce_by_key_and_window_incremental_filtered("trend", sum, back, keep, long, short);
     let trend = served_if(is_served, trend);
-    served_if(is_served, trend.reduce_by_key_and_window("highest", Ord::max, long, short))
+    served_if(is_served, trend.as_events().reduce_by_key_and_window("highest", Ord::max, long, short))
 }
 
 #[test]

@@ -63,10 +63,10 @@ const PLAIN: Order = Order { note: None, cents: 1 };
 const NOTED: Order = Order { note: Some("a,\"b\"\nc"), cents: 2 };
 
 #[test]
-fn text_is_escaped_only_on_request() {
+fn text_is_escaped_unless_it_is_exact() {
     let records = [("tea\t9\r\njam\\", 1)];
-    assert_eq!(files(FileSink::text, &records).unwrap(), ["tea\t9\r\njam\\\t1\n"]);
-    assert_eq!(files(|path| FileSink::text(path).escape(), &records).unwrap(), ["tea\\t9\\r\\njam\\\\\t1\n"]);
+    assert_eq!(files(|path| FileSink::text(path).exact(), &records).unwrap(), ["tea\t9\r\njam\\\t1\n"]);
+    assert_eq!(files(FileSink::text, &records).unwrap(), ["tea\\t9\\r\\njam\\\\\t1\n"]);
 }
 
 #[test]

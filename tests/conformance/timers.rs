@@ -69,7 +69,6 @@ impl Model {
     fn batch(&mut self, time_ms: u64, records: &[Record]) -> Vec<Fired> {
         let mut fired = Vec::new();
         self.timers.append(&mut self.left);
-        self.fire(time_ms, &mut fired);
         for (key, step) in records {
             match step {
                 Step::Set(seconds) => {

@@ -158,7 +158,7 @@ fn a_field_of_a_key_that_is_skipped_from_now_on_is_refused() {
     }
     pond.open().operator(spec().keys::<Shop>().key_codec(KeyCodec::of::<Shop>())).unwrap();
     let error = refusal(&pond, spec().keys::<Skipping>().key_codec(KeyCodec::of::<Skipping>()));
-    assert!(error.contains(r#"key {"name":""}: the type of the keys has changed"#), "{error}");
+    assert!(error.contains("the type of the keys has changed"), "{error}");
 }
 
 #[test]

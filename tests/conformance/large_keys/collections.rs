@@ -147,7 +147,7 @@ fn random_changes_give_what_a_vector_gives_through_failed_tasks_and_restarts() {
 #[test]
 fn entries_are_read_from_outside_and_migrated_after_a_savepoint() {
     let (bench, queue) = (Bench::new(), queue_of(vec![Vec::from_iter(0..200_u32)]));
-    let context = bench.builder().console("127.0.0.1:0").open(|graph| {
+    let context = bench.builder().show_keys().console("127.0.0.1:0").open(|graph| {
         let prices = graph.source("in", source(&queue)).map(|n| ("tea".to_owned(), n));
         // 7 and 7.0 are one key.
         let add = |_, _: &String, n: u32, sold: &mut Map<Decimal, u32>| {

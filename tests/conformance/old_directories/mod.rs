@@ -39,10 +39,10 @@ fn name_in_0_1(operator: &str) -> &str {
 }
 
 /// Returns the results of a process that runs without interruption.
-fn undisturbed(operator: &str, name: &str) -> Result<Results> {
+fn undisturbed(operator: &str, name: &str, input: &[&str]) -> Result<Results> {
     let directory = tempfile::tempdir().expect("a temporary directory");
     let program = Program::start(directory.path(), operator, name, 0)?;
-    program.run(1, &INPUT)?;
+    program.run(1, input)?;
     program.stop(directory.path())
 }
 
@@ -59,9 +59,9 @@ fn resumed(fixture: &str, operator: &str, name: &str) -> Result<Results> {
     program.stop(directory.path())
 }
 
-/// Checks that a fixture leads to the same results as a process without interruption.
-fn check(fixture: &str, operator: &str, name: &str) -> Result<(), String> {
-    let expected = undisturbed(operator, name).expect("it runs");
+/// Checks that a fixture leads to the same results as a process that gets `input` without interruption.
+fn check(fixture: &str, operator: &str, name: &str, input: &[&str]) -> Result<(), String> {
+    let expected = undisturbed(operator, name, input).expect("it runs");
     match resumed(fixture, operator, name) {
         Ok(results) if results == expected => Ok(()),
         Ok(results) => Err(format!("{operator}: {results:#?}\nexpected {expected:#?}")),
@@ -75,7 +75,8 @@ fn a_killed_process_of_0_1_is_resumed_for_every_stateful_operator() {
         let name = name_in_0_1(operator);
         let path = folder().join(format!("fixtures/0.1/{name}.txt"));
         let fixture = fs::read_to_string(&path).map_err(|error| format!("{}: {error}", path.display()))?;
-        check(&fixture, operator, name)
+        // An upgrade withdraws the uncommitted plans 5 and 6, so the next batch gets all that is in the log.
+        check(&fixture, operator, name, &[&INPUT[..4], &["a1 b7 d1 e9", "", "f1"]].concat())
     };
     let problems: Vec<String> = OPERATORS.iter().filter_map(|operator| resume(operator).err()).collect();
     assert!(problems.is_empty(), "{}", problems.join("\n"));
@@ -84,5 +85,5 @@ fn a_killed_process_of_0_1_is_resumed_for_every_stateful_operator() {
 #[test]
 fn a_killed_process_of_this_version_is_resumed() {
     let operator = "map_with_state";
-    assert_eq!(check(&killed::left_by_killed_process(operator), operator, operator), Ok(()));
+    assert_eq!(check(&killed::left_by_killed_process(operator), operator, operator, &INPUT), Ok(()));
 }

@@ -159,7 +159,7 @@ impl Program {
 
     /// Pushes records such as `a1 b2`. Returns when they are in the log.
     pub(crate) fn push(&self, records: &str) -> Result<()> {
-        records.split(' ').try_for_each(|record| {
+        records.split_whitespace().try_for_each(|record| {
             let (key, value) = record.split_at(1);
             self.pusher.push_blocking((key.to_owned(), value.parse().expect("a number")))
         })

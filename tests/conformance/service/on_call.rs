@@ -9,7 +9,17 @@ use crate::task_times::Clicks;
 
 /// Runs a pipeline on a log until it has committed this many records in all.
 fn run_log(bench: &Bench, clicks: &Clicks, count: usize, pipeline: fn(Pairs<'_>) -> Pairs<'_>) -> Result<Vec<u64>> {
-    let (clicks, builder) = (clicks.clone(), StreamingContext::builder("log").directory(pond(bench)));
+    run_with(StreamingContext::builder("log").show_keys(), bench, clicks, count, pipeline)
+}
+
+fn run_with(
+    builder: millpond::Builder,
+    bench: &Bench,
+    clicks: &Clicks,
+    count: usize,
+    pipeline: fn(Pairs<'_>) -> Pairs<'_>,
+) -> Result<Vec<u64>> {
+    let (clicks, builder) = (clicks.clone(), builder.directory(pond(bench)));
     let context = builder.batch_interval(milliseconds(20)).state_backend(StateBackend::Memory).open(|graph| {
         let pairs = graph.source("in", PartitionedSource::new("clicks", move || Ok(clicks.clone())).json());
         pipeline(pairs).map(|pair| pair.1).sink("out", bench.collection.sink());
@@ -27,7 +37,7 @@ fn log_of(values: &[u64]) -> Clicks {
 }
 
 #[test]
-fn an_error_names_the_key_unless_it_is_hidden_and_the_offsets_of_the_batch() {
+fn an_error_names_the_offsets_of_the_batch_and_on_request_the_key_unless_it_is_hidden() {
     let error = |pipeline| run_log(&Bench::new(), &log_of(&[0]), 1, pipeline).unwrap_err().to_string();
     assert_has(&error(shares), &["key 42: operator `sums`", "`in` a at offsets 0 to 0", "run `millpond skip /"]);
     assert_has(
@@ -35,6 +45,9 @@ fn an_error_names_the_key_unless_it_is_hidden_and_the_offsets_of_the_batch() {
         &["key 42", "too small"],
     );
     assert!(!error(|pairs| shares(pairs).hidden()).contains("key 42"));
+    let by_default = run_with(StreamingContext::builder("log"), &Bench::new(), &log_of(&[0]), 1, shares);
+    let by_default = by_default.unwrap_err().to_string();
+    assert!(by_default.contains("operator `sums`") && !by_default.contains("key 42"), "{by_default}");
 }
 
 #[test]

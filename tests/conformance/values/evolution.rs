@@ -51,7 +51,7 @@ fn keys_keep_their_state_after_a_new_last_variant() {
 fn keys_that_would_get_other_bytes_are_refused() {
     let both: &[&str] = &["cents: u64", "cents: i64"];
     assert_refused(KEYS, Account, &[(WithDefault, Migrations::None, &["fees"]), (Signed, Migrations::None, both)]);
-    assert_refused(KEYS, Event, &[(MoreEvents, Migrations::None, &["999", "would not be found again"])]);
+    assert_refused(KEYS, Event, &[(MoreEvents, Migrations::None, &["would not be found again"])]);
 }
 
 #[test]

@@ -6,12 +6,12 @@ use millpond_ml::{Labeled, Learner, Regression, conformance};
 use crate::operators::{labeled, weights};
 
 /// Returns the models of the `Regression` in one life without stored state, whose first `unmixed` batches are learned in order.
-fn models(input: &[&str], unmixed: u64) -> Vec<(u64, String)> {
+pub(crate) fn models(input: &[&str], unmixed: u64) -> Vec<(u64, String)> {
     let learner = crate::api::unless_edition!(Regression::linear(2), keep_outliers);
     let mut model = Learner::<Labeled<[f64; 2]>>::initial(&learner).expect("valid settings");
     let mut lines = Vec::new();
     for (batch, words) in (1..).zip(input) {
-        let numbers = words.split(' ').filter_map(|word| word[1..].parse().ok());
+        let numbers = words.split_whitespace().filter_map(|word| word[1..].parse().ok());
         let records = Vec::from_iter(numbers.map(|number| labeled((String::new(), number))));
         let time = BatchTime::from_ms(batch * 1000);
         for part in records.chunks(if batch <= unmixed { 1 } else { usize::MAX }) {
@@ -22,10 +22,7 @@ fn models(input: &[&str], unmixed: u64) -> Vec<(u64, String)> {
     lines
 }
 
-/// If a release has not mixed the records of a batch, its models hold up to the last batch that it has `planned`, and mixing
-/// continues from there. Any other results stay as they are.
-pub(crate) fn regression(released: &mut Vec<(u64, String)>, input: &[&str], planned: u64) {
-    if *released == models(input, u64::MAX) {
-        *released = models(input, planned);
-    }
+/// Returns whether a release has learned the records of each batch in order. An upgrade mixes them from its first batch on.
+pub(crate) fn has_not_mixed(released: &[(u64, String)], input: &[&str]) -> bool {
+    released == models(input, u64::MAX)
 }

@@ -36,6 +36,13 @@ const INPUT: [&str; 9] = [
     "f201",
 ];
 
+/// An upgrade after the kill withdraws the plans 5 and 6. Their input and that of batch 7 then make one batch.
+const REPLANNED: [&str; 9] = {
+    let mut input = INPUT;
+    (input[4], input[5], input[6]) = ("", "a44 b2 g41 b57 d51 c55 =third e64 a66 h68", "");
+    input
+};
+
 /// The lines of each use of an operator with the numbers of their batches, sorted.
 type Results = BTreeMap<String, Vec<(u64, String)>>;
 
@@ -53,6 +60,7 @@ struct Program {
     pusher: Pusher<Record>,
     deploy: Deploy<Text>,
     output: PathBuf,
+    input: [&'static str; 9],
 }
 
 impl Program {
@@ -70,12 +78,13 @@ impl Program {
             graph.union(all).sink("out", FileSink::text(&output));
             Ok(())
         });
-        Program { running: context.expect("it opens").start().expect("it starts"), clock, pusher, deploy, output }
+        let running = context.expect("it opens").start().expect("it starts");
+        Program { running, clock, pusher, deploy, output, input: INPUT }
     }
 
     /// Blocks until the input of a batch is in the log.
     fn push(&self, batch: u64) {
-        for word in INPUT[batch as usize - 1].split(' ') {
+        for word in self.input[batch as usize - 1].split_whitespace() {
             let pushed = match word.split_at(1) {
                 ("=", model) => self.deploy.replace(model).map(drop),
                 (key, value) => self.pusher.push_blocking((key.to_owned(), value.parse().expect("a number"))),
@@ -130,9 +139,10 @@ fn all_uses() -> Vec<String> {
 }
 
 /// Returns the results of one process whose batches before `first` are empty.
-fn undisturbed(first: u64) -> Results {
+fn undisturbed(input: [&'static str; 9], first: u64) -> Results {
     let directory = tempfile::tempdir().expect("a temporary directory");
     let program = Program::start(builder(StateBackend::Memory), directory.path(), &all_uses(), 0);
+    let program = Program { input, ..program };
     (1..first).for_each(|batch| program.commit(batch));
     program.finish(first)
 }
@@ -184,8 +194,23 @@ fn write(fixture: &Fixture, saved: Saved) {
         unwanted = vec!["pond", "out"];
     }
     unwanted.iter().for_each(|path| fs::remove_dir_all(fixture.path(path)).expect("it is removed"));
-    let expected = serde_json::to_vec(&(all_uses(), undisturbed(1))).expect("JSON");
+    let expected = serde_json::to_vec(&(all_uses(), undisturbed(INPUT, 1))).expect("JSON");
     fs::write(fixture.path("expected.json"), expected).expect("it is written");
+}
+
+/// Replaces the results of a release after its `last` committed batch, where an upgrade has other ones.
+fn correct(released: &mut Results, last: u64, is_replanned: bool) {
+    let input = if is_replanned { REPLANNED } else { INPUT };
+    let mut today = after(last, undisturbed(input, 1));
+    for (name, lines) in released {
+        if name == "ml::Regression" && corrected::has_not_mixed(lines, &INPUT) {
+            *lines = corrected::models(&input, last);
+        // Timers fire after the records of their batch.
+        } else if is_replanned || name == "timers" {
+            lines.retain(|line| line.0 <= last);
+            lines.extend(today.remove(name).unwrap_or_default());
+        }
+    }
 }
 
 fn resume(fixture: &Fixture, backend: StateBackend, saved: Saved) {
@@ -198,18 +223,20 @@ fn resume(fixture: &Fixture, backend: StateBackend, saved: Saved) {
     assert_eq!(checkpoint.batch, last * 1000);
 
     let start = |builder, batch| Program::start(builder, fixture.directory(), &uses, time(batch).as_ms());
-    let models = expected.entry("ml::Regression".into()).or_default();
+    let is_replanned = fixture.is_upgrade() && fixture.ending == Ending::Killed && saved != Saved::Savepoint;
+    if fixture.is_upgrade() {
+        correct(&mut expected, if is_replanned { 4 } else { last }, is_replanned);
+    }
     let program = if saved == Saved::Savepoint {
-        corrected::regression(models, &INPUT, last);
         expected = after(last, expected);
         start(builder(backend).from_savepoint(directory), last)
     } else {
         let found = inspect(&directory).expect("it can be inspected");
         assert_ended(&found, fixture.ending);
         last = found.planned.as_ms() / 1000;
-        corrected::regression(models, &INPUT, last);
         let program = start(builder(backend), last);
         if fixture.ending == Ending::Killed {
+            program.running.await_committed(time(last), LIMIT).expect("the planned batches commit");
             // The input of the next batch is in the log.
             last += 1;
             program.commit(last);
@@ -235,7 +262,7 @@ fn test(name: &str, backend: StateBackend, saved: Saved, ending: Ending) {
 
 #[test]
 fn the_results_of_every_operator_depend_on_the_state_in_the_checkpoint() {
-    let (with_state, without) = (after(4, undisturbed(1)), after(4, undisturbed(4)));
+    let (with_state, without) = (after(4, undisturbed(INPUT, 1)), after(4, undisturbed(INPUT, 4)));
     let mut same = all_uses();
     same.retain(|name| with_state[name] == without.get(name).cloned().unwrap_or_default());
     assert!(same.is_empty(), "the fixtures would not notice that {same:?} lost their state");

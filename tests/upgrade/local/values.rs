@@ -79,7 +79,12 @@ fn resume(fixture: &Fixture) {
     assert_ended(&inspect(&fixture.path("pond")).expect("it can be inspected"), fixture.ending);
     run(fixture.directory(), fixture.ending, true);
     let balances: Vec<String> = committed(&fixture.path("out")).into_iter().map(|(_, line)| line).collect();
-    assert_eq!(balances, ["1.10", "2.20", "3.30", "4.40", "5.50"]);
+    let mut expected = vec!["1.10", "2.20", "3.30", "4.40", "5.50"];
+    // The upgrade withdraws the plan of batch 4, so that one batch has the last two payments.
+    if fixture.is_upgrade() && fixture.ending == Ending::Killed {
+        expected.remove(3);
+    }
+    assert_eq!(balances, expected);
 }
 
 fn test(ending: Ending) {

@@ -142,6 +142,11 @@ pub struct Fixture {
 }
 
 impl Fixture {
+    /// Returns whether a later build continues it, and not the one that writes it.
+    pub fn is_upgrade(&self) -> bool {
+        env::var_os(WRITE_INTO).is_none()
+    }
+
     fn empty(set: &str, ending: Ending) -> Fixture {
         HAS_EDITION.set(set.ends_with(WITH_EDITION));
         Fixture {

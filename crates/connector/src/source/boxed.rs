@@ -118,6 +118,10 @@ impl<S: Source + ?Sized> Source for Box<S> {
         (**self).is_behind()
     }
 
+    fn lacks_table(&self, table: &str, positions: &[super::PartitionPosition]) -> bool {
+        (**self).lacks_table(table, positions)
+    }
+
     fn can_plan_again(&self, plan: &Plan, is_first: bool) -> bool {
         (**self).can_plan_again(plan, is_first)
     }

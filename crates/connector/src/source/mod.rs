@@ -346,6 +346,11 @@ pub trait Source: Send + 'static {
         !is_first
     }
 
+    /// Returns whether a source of several tables has yet to copy this one after `positions`. A program may then add it.
+    fn lacks_table(&self, _table: &str, _positions: &[PartitionPosition]) -> bool {
+        false
+    }
+
     /// Gets each plan that the last process has withdrawn, after the start.
     #[doc(hidden)]
     fn was_withdrawn(&mut self, _plan: &Plan) {}

@@ -77,6 +77,9 @@ pub(crate) trait AnySource: Send {
     fn is_behind(&self) -> bool {
         false
     }
+    fn lacks_table(&self, _table: &str, _: &[PartitionPosition]) -> bool {
+        false
+    }
     fn can_plan_again(&self, _: &Plan, is_first: bool) -> bool {
         !is_first
     }

@@ -59,6 +59,7 @@ erased! {
     has_pending(&Self) -> bool;
     is_behind(&Self) -> bool;
     can_hurry(&Self) -> bool;
+    lacks_table(&Self, table: &str, positions: &[PartitionPosition]) -> bool;
     can_plan_again(&Self, plan: &Plan, is_first: bool) -> bool;
     awaits_correction(&Self) -> bool;
     was_withdrawn(&mut Self, plan: &Plan);

@@ -206,6 +206,10 @@ impl AnySource for Guarded {
         self.report(self.source.ask(Place::SourceHasPending, |source| source.is_behind()))
     }
 
+    fn lacks_table(&self, table: &str, positions: &[PartitionPosition]) -> bool {
+        self.report(self.source.ask(Place::SourcePlan, |source| source.lacks_table(table, positions)))
+    }
+
     fn can_plan_again(&self, plan: &Plan, is_first: bool) -> bool {
         self.report(self.source.ask(Place::SourcePlan, |source| source.can_plan_again(plan, is_first)))
     }

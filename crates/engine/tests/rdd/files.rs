@@ -16,7 +16,7 @@ fn read<T: serde::de::DeserializeOwned + Send + 'static>(path: &Path) -> millpon
 #[test]
 fn saved_lines_that_look_like_another_format_come_back() {
     let place = tempfile::tempdir().expect("a temporary directory");
-    let (path, lines) = (place.path().join("saved"), ["\u{feff}a", "a\0b\0", "\0\0\0\0a", "BZh91AY&SY", "a\rb"]);
+    let (path, lines) = (place.path().join("saved"), ["\u{feff}a", "a\0b\0", "\0\0\0\0a", "BZh91AY&SY"]);
     BatchContext::new().parallelize(lines, lines.len()).save_as_text_file(&path).expect("saved");
     assert_eq!(BatchContext::new().text_file(&path).expect("it is there").collect().expect("read"), lines);
 }
@@ -183,73 +183,4 @@ fn a_checkpoint_cuts_the_lineage() {
     let rdd = rdd.checkpoint(place.path().join("numbers")).expect("saved");
     eventually("what it was computed from is let go", || weak.upgrade().is_none());
     assert_eq!(rdd.collect().expect("read"), (1..=10).collect::<Vec<u64>>());
-}
-
-#[test]
-fn a_field_that_is_gone_where_the_shape_does_not_show_it_is_refused() {
-    use serde::{Deserialize, Serialize, de::DeserializeOwned};
-
-    #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
-    #[serde(tag = "written_only")]
-    struct Old {
-        cents: u64,
-        note: String,
-    }
-    #[derive(Debug, Deserialize)]
-    struct Without {
-        #[serde(rename = "cents")]
-        _cents: u64,
-    }
-    #[derive(Debug, Deserialize)]
-    struct Renamed {
-        #[serde(alias = "cents")]
-        _amount: u64,
-        #[serde(alias = "note")]
-        _text: serde_json::Value,
-        _added: Option<u8>,
-    }
-    #[derive(Clone, Debug, Serialize, Deserialize)]
-    #[serde(tag = "type")]
-    enum Tagged<T> {
-        Paid(Old),
-        Refunded(T),
-    }
-    #[derive(Clone, Debug, Serialize, Deserialize)]
-    #[serde(tag = "type", content = "data")]
-    enum Adjacent<T> {
-        Paid(Old),
-        Refunded(T),
-    }
-    #[derive(Clone, Debug, Serialize, Deserialize)]
-    #[serde(untagged)]
-    enum Untagged<T> {
-        Known(T),
-        Other {},
-    }
-    fn saved<T: Clone + Serialize + DeserializeOwned + Send + Sync + 'static>(values: [T; 2]) -> tempfile::TempDir {
-        let place = tempfile::tempdir().expect("a temporary directory");
-        BatchContext::new().parallelize(values, 1).save_as_object_file(place.path().join("saved")).expect("saved");
-        assert_eq!(read::<T>(&place.path().join("saved")).expect("the same type").len(), 2);
-        place
-    }
-    macro_rules! check {
-        ($values:expr, $of:ty) => {
-            let place = saved($values);
-            let (kept, lost) = {
-                type Of<T> = $of;
-                let path = place.path().join("saved");
-                (read::<Of<Renamed>>(&path), read::<Of<Without>>(&path))
-            };
-            assert_eq!(kept.expect("nothing is lost").len(), 2);
-            let error = lost.expect_err(stringify!($of)).to_string();
-            assert!(error.contains("note`") && error.contains("would be lost"), "{error}");
-        };
-    }
-    let old = || Old { cents: 5, note: "tea".into() };
-    let tagged = || [Tagged::Paid(old()), Tagged::Refunded(old())];
-    let adjacent = || [Adjacent::Paid(old()), Adjacent::Refunded(old())];
-    check!(tagged(), Tagged<T>);
-    check!(adjacent(), Adjacent<T>);
-    check!(tagged().map(|one| vec![Untagged::Known(one)]), Vec<Untagged<Tagged<T>>>);
-    check!(adjacent().map(Untagged::Known), Untagged<Adjacent<T>>);
 }

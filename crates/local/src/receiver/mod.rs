@@ -125,6 +125,11 @@ pub trait Receiver: Send + 'static {
     /// limit](ReceiverSource::stop_limit).
     fn on_stop(&mut self);
 
+    /// Returns whether a receiver of several tables has yet to copy this one after `position`. A program may then add it.
+    fn lacks_table(&self, _table: &str, _position: &[u8]) -> bool {
+        false
+    }
+
     /// Says how the pipeline uses its records. Called before the first start.
     #[doc(hidden)]
     fn expect_use(&mut self, _: millpond_connector::source::Use<'_>) {}

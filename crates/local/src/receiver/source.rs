@@ -7,7 +7,8 @@ use std::time::{Duration, Instant};
 use super::{Receiver, ReceiverSource, logger, partition};
 use millpond_connector::error::{Error, ErrorKind, Result};
 use millpond_connector::source::{
-    FedRecord, Plan, PlanRequest, Prefetch, Replay, Source, SourcePartition, SourceStart, SourceStatus, Use,
+    FedRecord, PartitionPosition, Plan, PlanRequest, Prefetch, Replay, Source, SourcePartition, SourceStart,
+    SourceStatus, Use,
 };
 use millpond_connector::time::BatchTime;
 
@@ -52,6 +53,11 @@ impl<R: Receiver, T: Send + 'static> Source for ReceiverSource<R, T> {
 
     fn expect_use(&mut self, usage: Use<'_>) {
         self.receiver.iter_mut().for_each(|receiver| receiver.expect_use(usage));
+    }
+
+    fn lacks_table(&self, table: &str, positions: &[PartitionPosition]) -> bool {
+        let lacks = |receiver: &R| positions.iter().all(|of| receiver.lacks_table(table, &of.position));
+        self.receiver.as_ref().is_some_and(lacks)
     }
 
     fn is_loaded(&mut self) -> bool {

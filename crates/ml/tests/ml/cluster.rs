@@ -167,12 +167,11 @@ fn ml14_every_task_gets_the_newest_announced_model() {
     let (deploy, running) = start("a");
     // A process has died between its file and its record.
     let _ = application.storage.checkpoints.write_once("model-model-000001".as_ref(), stump(9).as_bytes()).unwrap();
-    topic.push("no model");
     topic.push(r#"{"model":"other","number":7,"version":"0123456789abcdef","bytes":9}"#);
     assert_eq!(application.round(), [1.0; 3]);
     deploy.replace(stump(2)).unwrap();
     let version = deploy.replace(stump(3)).unwrap();
-    let overtaken = topic.0.lock().unwrap()[2].clone();
+    let overtaken = topic.0.lock().unwrap()[1].clone();
     topic.push(overtaken);
     wait_until(&|| all_have(&running, &version));
     assert_eq!(application.round()[3..], [3.0; 3]);

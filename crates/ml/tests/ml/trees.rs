@@ -72,7 +72,10 @@ fn a_damaged_file_causes_no_panic_and_no_endless_walk() {
             assert!(Trees::parse(&file.as_bytes()[..at]).is_err(), "cut at {at}");
             for damage in ["", "0", "1", "-", "4294967295", "99999999999999999", "é"] {
                 if let Ok(trees) = Trees::parse(format!("{}{damage}{}", &file[..at], &file[at + 1..]).as_bytes()) {
-                    assert!([&[][..], &[0.0], &[f64::INFINITY]].iter().all(|row| trees.score(row).is_finite()));
+                    // A damaged number of features can be too large for any row.
+                    let rows = [f64::NAN, 0.0, f64::INFINITY].map(|value| vec![value; trees.feature_count().min(99)]);
+                    let mut fitting = rows.iter().filter(|row| row.len() == trees.feature_count());
+                    assert!(fitting.all(|row| trees.score(row).is_finite()));
                 }
             }
         }

@@ -17,7 +17,7 @@ struct Row {
     day: Option<String>,
     price: Option<String>,
     uid: Uuid,
-    bytes: Uuid,
+    bytes: serde_bytes::ByteBuf,
 }
 
 /// Commits five rows one by one, so that manifests are merged.
@@ -43,7 +43,8 @@ fn write(table: &Table, partitions: &[&str]) {
     ] {
         let ([name, day, price], uid) = ([name, day, price].map(|text| Some(text.into())), Uuid::from_u128(id as u128));
         let (at, local) = (Some(id), Some(id));
-        started.commit(&[Row { id, small: id as i32, name, at, local, day, price, uid, bytes: uid }]).unwrap();
+        let bytes = uid.as_bytes().to_vec().into();
+        started.commit(&[Row { id, small: id as i32, name, at, local, day, price, uid, bytes }]).unwrap();
     }
 }
 

@@ -316,6 +316,12 @@ impl Receiver for PostgresReceiver {
         });
     }
 
+    fn lacks_table(&self, table: &str, position: &[u8]) -> bool {
+        let lacks =
+            |position: Position| position.tables.iter().all(|known| without_only(&known.name) != without_only(table));
+        self.source.is_list && Position::decode(position).is_ok_and(lacks)
+    }
+
     /// Copies a joined table first.
     fn expect_use(&mut self, usage: Use<'_>) {
         if let Use::JoinedTable(joined) = usage {

@@ -56,12 +56,14 @@ fn read<T>(decoder: &dyn DecodePiece<T>, format: &Format, file: &[u8], step: usi
         let scanned = format.scan(&mut cursor, &file[from.offset as usize..visible], visible == file.len(), u64::MAX);
         let bytes = &file[from.offset as usize..cursor.offset as usize];
         // Each row has its own copy of the header's names.
-        within((1 << 20) + (32 << 10) * bytes.len(), bytes, |bytes| {
+        let accepted = within((1 << 20) + (32 << 10) * bytes.len(), bytes, |bytes| {
             let mut chunks = Chunks::new(&mut decoded, OnMalformed::Stop);
             decoder.decode_piece(Piece { format, path: Path::new("a"), from: &from, bytes }, &mut chunks)?;
             chunks.finish()
         });
-        assert_eq!(decoded.0, scanned, "the piece from {from:?} to {cursor:?}");
+        // A doubtful header stops the source, which then commits nothing of the piece.
+        let is_counted = if accepted.is_some() { decoded.0 == scanned } else { decoded.0 <= scanned };
+        assert!(is_counted, "{} of {scanned} in the piece from {from:?} to {cursor:?}", decoded.0);
     }
     assert_eq!(cursor.offset, file.len() as u64);
 }

@@ -94,8 +94,11 @@ impl Journal {
         let mut run = [0; 16];
         runtime.random(&mut run)?;
 
-        let late = parts.fingerprint.late_tables(&manifest.fingerprint, Routes::of(parts).shuffles);
-        if let Some((table, source)) = late.into_iter().next().filter(|_| !parts.accepts_change()) {
+        let is_late = |(table, source): &(&str, &str)| {
+            !parts.will_copy(source, table, manifest.positions_of(source).map_or(&[], Vec::as_slice))
+        };
+        let late = parts.fingerprint.late_tables(&manifest.fingerprint, Routes::of(parts).shuffles).find(is_late);
+        if let Some((table, source)) = late.filter(|_| !parts.accepts_change()) {
             return Err(Error::configuration(format!(
                 "the new table `{table}` would lack the rows that `{source}` has read already. Give the table a source with a new name, \
                  or accept that for this start: accept_changed_program() {ON_THE_BUILDER}"

@@ -6,7 +6,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, OnceLock};
 
 use millpond_connector::error::Result;
-use millpond_connector::source::Use;
+use millpond_connector::source::{PartitionPosition, Use};
 use millpond_state::{StateStore, hash};
 
 use crate::rdd::{Rdd, RddEnv};
@@ -167,6 +167,13 @@ pub(super) fn set_marks(marks: &Stateful<()>, env: &RddEnv) -> Result<()> {
 }
 
 impl GraphParts {
+    /// Returns whether a source of several tables has yet to copy the rows of `table` after these positions.
+    pub(crate) fn will_copy(&self, source: &str, table: &str, positions: &[PartitionPosition]) -> bool {
+        let in_source = self.tables.iter().find(|of| *of.name == *table).and_then(|of| of.in_source.as_deref());
+        let source = self.sources.iter().find(|of| **of.name() == *source);
+        source.zip(in_source).is_some_and(|(source, name)| source.lacks_table(name, positions))
+    }
+
     /// Does what needs all readers of the tables.
     pub(in crate::stream) fn finish_tables(&mut self) {
         let mut readers = Vec::new();
