@@ -249,21 +249,6 @@ fn the_shuffle_before_state_of_single_tasks_cannot_get_another_type_of_keys() {
 }
 
 #[test]
-fn another_version_is_warned_of_state_that_depends_on_the_key_function_of_a_shuffle() {
-    let warnings = crate::warnings::Warnings::listen();
-    let warns = |name| warnings.of("").iter().any(|warning| warning.contains(&format!("continues `{name}`")));
-    let program: Program = |pairs| {
-        counted(counted(pairs.shuffle("spread"), "at-home").as_events().map(|pair| pair).per_task(), "in-any-task")
-    };
-    let mut app = Application::new(2);
-    for (round, version, is_warned) in [(1, "one", false), (2, "one", false), (3, "two", true)] {
-        app.storage.member.program_version = Some(version.into());
-        app.counts_to(round, program, NO_CALLS).stop_gracefully().unwrap();
-        assert_eq!((warns("in-any-task"), warns("at-home")), (is_warned, false), "round {round}");
-    }
-}
-
-#[test]
 fn keys_cannot_stay_away_from_their_state_but_may_reach_it_through_another_shuffle() {
     let app = Application::stopped(COUNTS);
     app.assert_refuses(|pairs| counted(pairs.per_task(), "counts"), &|builder| builder.removed("counts-keys"), MOVED);

@@ -66,7 +66,8 @@ const NOTED: Order = Order { note: Some("a,\"b\"\nc"), cents: 2 };
 fn text_is_escaped_unless_it_is_exact() {
     let records = [("tea\t9\r\njam\\", 1)];
     assert_eq!(files(|path| FileSink::text(path).exact(), &records).unwrap(), ["tea\t9\r\njam\\\t1\n"]);
-    assert_eq!(files(FileSink::text, &records).unwrap(), ["tea\\t9\\r\\njam\\\\\t1\n"]);
+    assert_eq!(files(FileSink::text, &records).unwrap(), ["tea\\t9\\r\\njam\\\t1\n"]);
+    assert_eq!(files(|path| FileSink::text(path).escape(), &records).unwrap(), ["tea\\t9\\r\\njam\\\\\t1\n"]);
 }
 
 #[test]

@@ -410,7 +410,7 @@ def test_postgres_gets_each_value_in_its_column_and_in_the_form_of_that_column(p
     times = tuple(datetime(2026, 3, 1, 11, tzinfo=ZoneInfo(zone)) for zone in ("UTC", "Europe/Berlin"))
     assert stored("clocks", "utc timestamp, berlin timestamp", times) == ["2026-03-01 11:00:00|2026-03-01 10:00:00"]
     assert stored("given", "chosen int4range, octets bytea", {"chosen": "[1,5]", "octets": [1]}) == [r"[1,6)|\x01"]
-    record = {"iso": "2026-04-03", "hex": b"\\", "noon": "12:00 EST", "share": r"\\a"}
+    record = {"iso": "2026-04-03", "hex": b"\\", "noon": "12:00", "share": r"\\a"}
     assert stored("converted", "iso date, hex bytea, noon time, share bytea", record) == [r"2026-04-03|\x5c|12:00:00|\x5c61"]
     record = {"one": "a", "clock": "12:30", "cut": "ab", "cuts": ["ab"]}
     assert stored("shortened", 'one "char", clock time, cut "char", cuts "char"[]', record) == ["a|12:30:00|a|{a}"]
@@ -424,6 +424,7 @@ def test_postgres_gets_each_value_in_its_column_and_in_the_form_of_that_column(p
             ("prices", [1, 5], "is a range"),
             ("bytea", ["a"], "is a bytea"),
             ("date", "03/04/2026", "begin with the year"),
+            ("time", "12:00 EST", "has no zone"),
             ("time", 1230, "number"),
             ("time[]", [123000.5], "number"),
             ("bigint", timedelta(seconds=90), "total_seconds"),

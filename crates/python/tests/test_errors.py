@@ -28,10 +28,17 @@ def test_an_exception_shows_the_users_line_and_the_way_out_but_not_the_record(po
         test.feed("in", ["1", " two "]).tick()
     for part in ["ValueError: invalid literal", "in parse: return int(line)", ".split_errors()", "batch 1000"]:
         assert part in str(raised.value)
-    assert "record: " not in str(raised.value)
-    assert isinstance(raised.value.__cause__, ValueError)
+    # The cause would quote the record in a traceback.
+    assert "two" not in str(raised.value) and raised.value.__cause__ is None
     assert traceback.extract_tb(raised.value.__traceback__)[-1].line == "return int(line)"
     assert test.output("out") == []
+
+
+def test_an_exception_that_quotes_no_record_is_the_cause(pond):
+    test = pond(lambda app: collect(source(app).map(lambda line: 1 // int(line))))
+    with pytest.raises(mp.TaskFailed) as raised:
+        test.feed("in", ["0"]).tick()
+    assert isinstance(raised.value.__cause__, ZeroDivisionError)
 
 
 def test_a_corrected_program_computes_the_failed_batch(pond):

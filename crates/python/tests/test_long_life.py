@@ -544,7 +544,7 @@ def test_without_a_sink_the_failing_request_is_listed():
         app = mp.StreamingContext("life", directory="pond", batch_interval=0.05, checkpoint_interval=3600, partitions=1)
         requests = mp.Requests(id_retention=3600)
         app.source("in", requests).map_values(int).answer(requests)
-        with pytest.raises(mp.Error, match="many"), app.start() as running:
+        with pytest.raises(mp.Error, match="invalid literal"), app.start() as running:
             for text in texts:
                 requests.ask_blocking(text, id=text)
             running.await_termination(LIMIT_SECONDS)
@@ -564,7 +564,7 @@ def test_a_new_disk_of_an_application_with_a_store_takes_an_order(tmp_path):
             processed(running)
             return running.state(counts).get(1)
 
-    with pytest.raises(mp.Error, match="many"):
+    with pytest.raises(mp.Error, match="invalid literal"):
         run("many")
     shutil.rmtree("pond")
     assert "`orders`" in command("skip", "pond")

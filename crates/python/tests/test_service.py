@@ -180,9 +180,9 @@ def test_the_ways_out_that_errors_name_work_with_both_commands(brokers, start, t
         words = shlex.split(words.replace("HOST:PORT", brokers))
         return subprocess.run([*next(commands), *words], cwd=tmp_path, check=True, capture_output=True, text=True).stdout
 
-    def fails(**environment):
+    def fails(code, **environment):
         program = start(SHARES, brokers, name, **environment)
-        assert program.wait() == 70
+        assert program.wait() == code
         return program.said(), re.findall(r"run `python -m millpond (.*?)`", program.said())[-1]
 
     def puts_out(values, **environment):
@@ -191,7 +191,7 @@ def test_the_ways_out_that_errors_name_work_with_both_commands(brokers, start, t
         assert (program.end(), [int(value) for _, value in reader.read()[before:]]) == (0, values), program.said()
 
     produce(brokers, f"{name}-in", ["1", "2", "0", "4"], partition=0)
-    said, advice = fails()
+    said, advice = fails(70)
     assert f"topic {name}-in, partition 0, offset 2" in said
     place = advice.removeprefix("skip ")
     order(advice)
@@ -207,7 +207,7 @@ def test_the_ways_out_that_errors_name_work_with_both_commands(brokers, start, t
     program = start(SHARES, brokers, name, MILLPOND_FAILPOINTS="manifest-written=sleep(60000)")
     program.until("a commit", lambda: len(reader.read()) == 8)
     program.end(signal.SIGKILL)
-    order(fails(WHOLE="200")[1])
+    order(fails(78, WHOLE="200")[1])
     produce(brokers, f"{name}-in", ["5"])
     puts_out([40], WHOLE="200")
     assert re.findall(r"\. (Skipped 1|Done)", order(f"orders {place}")) == ["Skipped 1", *["Done"] * 3, "Skipped 1", "Done"]

@@ -386,5 +386,5 @@ def test_a_union_cannot_give_a_branch_the_table_of_its_neighbour(pond, outer):
 
     test = pond(program("aab"))
     test.tick().stop_gracefully().build = program("abb")
-    with pytest.raises(mp.ConfigurationError, match="`v.sql-query` has the rows of the tables .* Give the view a new name"):
+    with pytest.raises(mp.ConfigurationError, match=r"`v.sql-[\w-]+` has the rows of the tables .* Give the view a new name"):
         test.tick()

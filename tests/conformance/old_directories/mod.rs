@@ -59,9 +59,24 @@ fn resumed(fixture: &str, operator: &str, name: &str) -> Result<Results> {
     program.stop(directory.path())
 }
 
-/// Checks that a fixture leads to the same results as a process that gets `input` without interruption.
-fn check(fixture: &str, operator: &str, name: &str, input: &[&str]) -> Result<(), String> {
-    let expected = undisturbed(operator, name, input).expect("it runs");
+/// Returns the results after an upgrade, which withdraws the uncommitted plans 5 and 6. One batch then gets all that is in the log.
+fn replanned(operator: &str, name: &str) -> Result<Results> {
+    let mut results = undisturbed(operator, name, &[&INPUT[..4], &["a1 b7 d1 e9", "", "f1"]].concat())?;
+    // With a timeout, that is the batch of the start. No key times out before it.
+    let [fourth, fifth, sixth] = [4, 5, 6].map(|batch| format!("batch-{:013}", batch * 1000));
+    if ["timeout", "state_snapshots"].contains(&operator) {
+        let moved = results.batches.remove(&fifth).expect("the results of the logged records");
+        results.batches.insert(sixth, moved);
+    }
+    if operator == "state_snapshots" {
+        results.batches.insert(fifth, results.batches[&fourth].clone());
+    }
+    Ok(results)
+}
+
+/// Checks that a fixture leads to the `expected` results.
+fn check(fixture: &str, operator: &str, name: &str, expected: Result<Results>) -> Result<(), String> {
+    let expected = expected.expect("it runs");
     match resumed(fixture, operator, name) {
         Ok(results) if results == expected => Ok(()),
         Ok(results) => Err(format!("{operator}: {results:#?}\nexpected {expected:#?}")),
@@ -75,8 +90,7 @@ fn a_killed_process_of_0_1_is_resumed_for_every_stateful_operator() {
         let name = name_in_0_1(operator);
         let path = folder().join(format!("fixtures/0.1/{name}.txt"));
         let fixture = fs::read_to_string(&path).map_err(|error| format!("{}: {error}", path.display()))?;
-        // An upgrade withdraws the uncommitted plans 5 and 6, so the next batch gets all that is in the log.
-        check(&fixture, operator, name, &[&INPUT[..4], &["a1 b7 d1 e9", "", "f1"]].concat())
+        check(&fixture, operator, name, replanned(operator, name))
     };
     let problems: Vec<String> = OPERATORS.iter().filter_map(|operator| resume(operator).err()).collect();
     assert!(problems.is_empty(), "{}", problems.join("\n"));
@@ -85,5 +99,6 @@ fn a_killed_process_of_0_1_is_resumed_for_every_stateful_operator() {
 #[test]
 fn a_killed_process_of_this_version_is_resumed() {
     let operator = "map_with_state";
-    assert_eq!(check(&killed::left_by_killed_process(operator), operator, operator, &INPUT), Ok(()));
+    let expected = undisturbed(operator, operator, &INPUT);
+    assert_eq!(check(&killed::left_by_killed_process(operator), operator, operator, expected), Ok(()));
 }

@@ -177,7 +177,7 @@ impl Program {
 #[derive(Debug, PartialEq)]
 pub(crate) struct Results {
     /// The lines of each batch, sorted, because their order within a batch is not defined.
-    batches: BTreeMap<String, Vec<String>>,
+    pub(crate) batches: BTreeMap<String, Vec<String>>,
     accumulators: BTreeMap<String, i64>,
 }
 

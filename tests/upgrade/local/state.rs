@@ -199,14 +199,28 @@ fn write(fixture: &Fixture, saved: Saved) {
 }
 
 /// Replaces the results of a release after its `last` committed batch, where an upgrade has other ones.
-fn correct(released: &mut Results, last: u64, is_replanned: bool) {
+fn correct(released: &mut Results, directory: &Path, last: u64, is_replanned: bool) {
     let input = if is_replanned { REPLANNED } else { INPUT };
-    let mut today = after(last, undisturbed(input, 1));
+    let mut today = undisturbed(input, 1);
+    let models = corrected::models(directory, &input);
+    assert!(released["ml::Regression"].contains(&models[0]), "the checkpoint has the model that the release put out");
+    today.insert("ml::Regression".into(), models);
+    if is_replanned {
+        // What is due in batch 5 waits for the records that were logged by then. So `g` does not time out, and timers see those records.
+        let mut replace = |name: &str, gone: &[(u64, &str, u64)], new: &[(&str, u64)]| {
+            let (lines, line) =
+                (today.get_mut(name).expect("its results"), |key: &str, total: u64| format!("{:?}", (key, total)));
+            lines.retain(|other| !gone.iter().any(|(batch, key, total)| *other == (*batch, line(key, *total))));
+            lines.extend(new.iter().map(|(key, total)| (6, line(key, *total))));
+            lines.sort();
+        };
+        replace("timeout", &[(5, "g", 9), (6, "g", 41)], &[("g", 50)]);
+        replace("timers", &[(5, "a", 77), (5, "b", 43), (5, "g", 9)], &[("a", 187), ("b", 102), ("g", 50)]);
+    }
+    let mut today = after(last, today);
+    // Timers fire after the records of their batch.
     for (name, lines) in released {
-        if name == "ml::Regression" && corrected::has_not_mixed(lines, &INPUT) {
-            *lines = corrected::models(&input, last);
-        // Timers fire after the records of their batch.
-        } else if is_replanned || name == "timers" {
+        if is_replanned || ["timers", "ml::Regression"].contains(&&**name) {
             lines.retain(|line| line.0 <= last);
             lines.extend(today.remove(name).unwrap_or_default());
         }
@@ -225,7 +239,7 @@ fn resume(fixture: &Fixture, backend: StateBackend, saved: Saved) {
     let start = |builder, batch| Program::start(builder, fixture.directory(), &uses, time(batch).as_ms());
     let is_replanned = fixture.is_upgrade() && fixture.ending == Ending::Killed && saved != Saved::Savepoint;
     if fixture.is_upgrade() {
-        correct(&mut expected, if is_replanned { 4 } else { last }, is_replanned);
+        correct(&mut expected, &directory, if is_replanned { 4 } else { last }, is_replanned);
     }
     let program = if saved == Saved::Savepoint {
         expected = after(last, expected);
@@ -244,9 +258,10 @@ fn resume(fixture: &Fixture, backend: StateBackend, saved: Saved) {
         program
     };
     let results = program.finish(last + 1);
-    for name in &uses {
-        assert_eq!(results.get(name), Some(&expected[name]), "{name}");
-    }
+    let differences = uses.iter().filter(|name| results.get(*name) != Some(&expected[*name]));
+    let shown = |name: &String| format!("{name}: {:?}\nexpected {:?}\n", results.get(name), expected[name]);
+    let differences: String = differences.map(shown).collect();
+    assert!(differences.is_empty(), "{differences}");
 }
 
 fn test(name: &str, backend: StateBackend, saved: Saved, ending: Ending) {

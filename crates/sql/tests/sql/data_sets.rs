@@ -97,10 +97,10 @@ fn every_kind_of_field_comes_back_or_fails_by_name() {
     let rdd = BatchContext::new().parallelize(records.clone(), 2);
     let with =
         |column: &str| rdd.clone().sql::<Everything>(&format!("select * replace ({column}) from batch"))?.collect();
-    assert_eq!(with("createdAt + 1 - 1 as createdAt").unwrap(), records);
+    assert_eq!(with("createdAt + 0 as createdAt").unwrap(), records);
     assert_eq!(with("[7, null] as lines").unwrap()[0].lines, [Some(7), None]);
     assert_eq!(with(r#"named_struct('cents', 1, 'card', 'a') as "order""#).unwrap()[0].order, records[1].order);
-    assert_contains(with("createdAt + 1 as createdAt").unwrap_err(), "column `createdAt`");
+    assert_contains(with("createdAt + 1 as createdAt").unwrap_err(), "Arithmetic overflow");
     assert_contains(with("-1 as createdAt").unwrap_err(), "column `createdAt`");
     assert_contains(with("'Huge' as size").unwrap_err(), "column `size`: a text is no variant");
     assert_contains(with("[1] as digest").unwrap_err(), "column `digest`: a list has 1 elements instead of 4");

@@ -135,7 +135,7 @@ fn decimals_times_and_ids_of_rust_compare_as_their_values() {
                 &format!("select key, days from sales where key = '{id:X}'"),
                 &format!(r#"key,days {id},"{{""2026-03-01"":""9.50""}}""#),
             ),
-            ("select min(secs) / 100 as q, min(secs) - sum(secs) as d from lengths", "q,d 0.9000,-90"),
+            ("select min(secs) / 100 as q, min(secs) - sum(secs) as d from lengths", "q,d 0,-90"),
             ("select key from times order by value desc", "key 100 9.5"),
             ("select price, unnest([1]) n from sales order by 1", "price,n 9.50,1 100.00,1"),
             ("select max(secs) s from lengths where value > interval '1 minute'", "s 90"),

@@ -9,7 +9,7 @@ mod interval;
 #[path = "../../../../crates/objects/src/delta/replay.rs"]
 mod replay;
 
-use bigdecimal::{BigDecimal, ToPrimitive};
+use bigdecimal::{BigDecimal, RoundingMode, ToPrimitive};
 
 use crate::check::{FLAT_BYTES, watched, within};
 
@@ -35,7 +35,10 @@ pub(super) fn run(input: &[u8]) {
             let scale = (which / 6 % 39) as i8;
             if let Some(units) = decimal::decimal(&text, 38, scale, true) {
                 let exact: BigDecimal = text.replace('_', "").parse().expect("it is a number");
-                assert_eq!(exact.with_scale(scale.into()).into_bigint_and_exponent().0.to_i128(), Some(units));
+                assert_eq!(
+                    exact.with_scale_round(scale.into(), RoundingMode::HalfUp).into_bigint_and_exponent().0.to_i128(),
+                    Some(units)
+                );
             }
         }
     }

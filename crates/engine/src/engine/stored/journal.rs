@@ -100,8 +100,8 @@ impl Journal {
         let late = parts.fingerprint.late_tables(&manifest.fingerprint, Routes::of(parts).shuffles).find(is_late);
         if let Some((table, source)) = late.filter(|_| !parts.accepts_change()) {
             return Err(Error::configuration(format!(
-                "the new table `{table}` would lack the rows that `{source}` has read already. Give the table a source with a new name, \
-                 or accept that for this start: accept_changed_program() {ON_THE_BUILDER}"
+                "the new table `{table}` would lack the rows that `{source}` has read already. If it only has a new name, call \
+                 renamed(old_name, new_name). Otherwise give it a source with a new name, or accept that for this start: accept_changed_program() {ON_THE_BUILDER}"
             )));
         }
         parts.fills.iter().try_for_each(|fill| fill.compare(&manifest.fingerprint, parts))?;

@@ -153,7 +153,7 @@ impl<'g, K: Key, R: Value> MaterializedTable<'g, K, R> {
     pub fn in_source(self, name: Option<String>) -> Self {
         self.place.graph.with_parts(|parts| {
             parts.tables[self.number].in_source = name;
-            parts.take_keys_of_any_type(&self.operator.name);
+            parts.take_keys_of_any_type(&parts.tables[self.number].name);
         });
         self
     }

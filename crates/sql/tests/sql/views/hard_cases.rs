@@ -218,14 +218,14 @@ fn a_row_that_leaves_without_having_entered_stops_the_pipeline() {
 
 #[test]
 fn a_sum_of_running_totals_is_refused() {
-    let mut pond = TestPond::new(|graph| {
+    let opened = StreamingContext::builder("refused").open(|graph| {
         let totals = fed(graph, "s").fold_state("totals", 0_i64, |total, _| total + 1);
         let orders = totals.map(|(card, cents)| Order { card: card.to_string(), cents });
         let view = Views::new().stream("s", orders)?.view::<Option<i64>>("v", "select sum(cents) from s")?;
         view.weighted()?.sink("out", Collection::new().sink());
         Ok(())
     });
-    assert_contains(pond.start().unwrap_err(), "as_events");
+    assert_contains(opened.unwrap_err(), "as_events");
 }
 
 /// A row of a generation, whose key is `a`. Without a row, all earlier generations leave.

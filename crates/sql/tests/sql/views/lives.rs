@@ -240,14 +240,15 @@ fn a_view_is_renamed_replaced_and_removed() {
     let mut program = Program::new(&[view("v", Orders, sql)], settings);
     step(&mut program, 1).expect(&["x 1"]);
     let renamed = [view("renamed_v", Orders, sql)];
-    assert_contains(deploy(&mut program, &renamed, settings).unwrap_err(), "operator `v` keeps");
+    assert_contains(deploy(&mut program, &renamed, settings).unwrap_err(), "call renamed");
     deploy(&mut program, &renamed, |builder| settings(builder).renamed("v", "renamed_v")).unwrap();
     step(&mut program, 2).expect(&["x 6"]);
     program.pond.crash().tick();
-    deploy(&mut program, &[view("x", Orders, JOINED)], |builder| settings(builder).removed("renamed_v")).unwrap();
+    let replacing = |name| move |builder| settings(builder).removed(name).accept_changed_program();
+    deploy(&mut program, &[view("x", Orders, JOINED)], replacing("renamed_v")).unwrap();
     program.expect(&["x 9"]);
     // A name is free again after its removal.
-    deploy(&mut program, &[view("renamed_v", Orders, SUMS)], |builder| settings(builder).removed("x")).unwrap();
+    deploy(&mut program, &[view("renamed_v", Orders, SUMS)], replacing("x")).unwrap();
     assert_eq!(served(program.pond.tick(), "renamed_v", "x"), orders(&[("x", 3)]).pop());
 }
 
