@@ -15,7 +15,7 @@ import millpond as mp
 import msgspec
 import pydantic
 import pytest
-from conftest import lines_in, until
+from conftest import lines_in
 from hypothesis import given
 from hypothesis import strategies as st
 from millpond import _millpond
