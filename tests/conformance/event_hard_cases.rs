@@ -313,9 +313,7 @@ fn deduplicating(splits_late: bool) -> TestPond {
         Ok(())
     });
     // A crash resets the counts of incidents.
-    if splits_late {
-        pond.crash_after_each_batch();
-    }
+    splits_late.then(|| pond.crash_after_each_batch());
     for event in [('a', 10), ('b', 0), ('a', 10), ('c', 5), ('c', 5), ('c', 0)] {
         pond.feed("in", [json(event)]).tick();
     }

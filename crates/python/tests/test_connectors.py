@@ -419,10 +419,10 @@ def test_postgres_gets_each_value_in_its_column_and_in_the_form_of_that_column(p
     subprocess.run(["psql", "-Xq", postgres, "-c", types], check=True)
     for number, (column, value, advice) in enumerate(
         [
-            ("int4range", (1, 5), "is a range"),
-            ("floats", (1, 5), "is a range"),
-            ("prices", [1, 5], "is a range"),
-            ("bytea", ["a"], "is a bytea"),
+            ("int4range", (1, 5), "includes its ends"),
+            ("floats", (1, 5), "includes its ends"),
+            ("prices", [1, 5], "includes its ends"),
+            ("bytea", ["a"], "are no bytes"),
             ("date", "03/04/2026", "begin with the year"),
             ("time", "12:00 EST", "has no zone"),
             ("time", 1230, "number"),

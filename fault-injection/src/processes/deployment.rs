@@ -12,6 +12,12 @@ use crate::victim::{Poison, operator_of_version};
 /// Members are added and removed within this range.
 const MEMBERS: std::ops::RangeInclusive<usize> = 3..=6;
 
+/// Returns whether an error refuses a program for lacking the operator of a newer version. That is also a step after the shuffle.
+fn is_outdated(error: &str, mut newer: std::ops::RangeInclusive<u32>) -> bool {
+    let has_other_steps = error.contains("the steps before or after shuffle");
+    newer.any(|version| has_other_steps || error.contains(&format!("`{}`", operator_of_version(version))))
+}
+
 impl Processes {
     pub(super) fn has_room_for(&self, event: Event) -> bool {
         match event {
@@ -105,9 +111,8 @@ impl Processes {
     pub(super) fn expect_outdated(&mut self, at: usize, finding: Finding) -> Result<()> {
         let member = &self.members[at];
         let said = member.process.as_ref().map_or_else(String::new, Process::said);
-        let mut newer = member.graph_version + 1..=self.setup.graph_version;
         let error = said.split_once("Error: ").map_or("", |(_, error)| error);
-        if !newer.any(|version| error.contains(&format!("`{}`", operator_of_version(version)))) {
+        if !is_outdated(error, member.graph_version + 1..=self.setup.graph_version) {
             return Err(finding);
         }
         self.report.refusals += 1;
@@ -120,8 +125,7 @@ impl Processes {
         if self.members.iter().any(|member| member.graph_version == newest) {
             return Ok(());
         }
-        let is_refused =
-            |why: &String| (1..=newest).any(|version| why.contains(&format!("`{}`", operator_of_version(version))));
+        let is_refused = |why: &String| is_outdated(why, 1..=newest);
         if self.status()?.tasks.iter().flat_map(|task| &task.parked).any(is_refused) {
             self.report.refusals += 1;
             self.happen(Event::Replaced, 0)?;

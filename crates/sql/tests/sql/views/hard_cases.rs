@@ -218,7 +218,7 @@ fn a_row_that_leaves_without_having_entered_stops_the_pipeline() {
 
 #[test]
 fn a_sum_of_running_totals_is_refused() {
-    let opened = StreamingContext::builder("refused").open(|graph| {
+    let opened = millpond::StreamingContext::builder("refused").open(|graph| {
         let totals = fed(graph, "s").fold_state("totals", 0_i64, |total, _| total + 1);
         let orders = totals.map(|(card, cents)| Order { card: card.to_string(), cents });
         let view = Views::new().stream("s", orders)?.view::<Option<i64>>("v", "select sum(cents) from s")?;
