@@ -13,6 +13,7 @@ fn every_failpoint_that_there_is_is_killed_at() {
         points::OBJECT_SINK,
         points::TABLE_SINK,
         points::ANSWERS,
+        points::RESULTS,
         points::KAFKA_SINK,
         points::CLUSTER,
         points::RECOVERY,

@@ -64,7 +64,9 @@
 //! # }
 //! ```
 
+mod apply;
 mod bulk_load;
+mod changes;
 mod check;
 mod checkpoint;
 pub mod conformance;
@@ -115,6 +117,8 @@ mod values;
 mod view;
 mod visit;
 
+pub use apply::Applying;
+pub use changes::ChangeLog;
 pub use checkpoint::{CHANGES_LIMIT, SnapshotInfo};
 #[doc(hidden)]
 pub use erased::AnyOperator;

@@ -96,6 +96,7 @@ impl Core {
                 return Ok(());
             }
             self.released.rows.push(entry.shard, entry.key.as_bytes(), None, &self.form)?;
+            self.staged.push(&self.operator.shared, (entry.shard, entry.key.as_bytes()), &entry.value, &self.form)?;
             self.released.removed.insert(xxh3_128(entry.key.as_bytes()));
             self.notable.note(Measure::Bytes, &entry.key, 0);
             self.task_removed += 1;

@@ -56,6 +56,21 @@ impl Rows {
         Ok(())
     }
 
+    /// Adds a full key with its stored value.
+    pub(crate) fn push_stored(&mut self, key: &[u8], stored: Option<&[u8]>) {
+        let value_bytes = stored.map_or(REMOVED, |stored| stored.len() as u32);
+        self.rows.push(Row { offset: self.bytes.len(), key_bytes: key.len() as u32, value_bytes });
+        self.bytes.extend_from_slice(key);
+        self.bytes.extend_from_slice(stored.unwrap_or_default());
+    }
+
+    /// Sorts the rows by key, and keeps only the last one that was added for each.
+    pub(crate) fn keep_newest(&mut self) {
+        let order = Vec::from_iter(self.order());
+        let of_keys = order.chunk_by(|one, other| self.key_of(*one) == self.key_of(*other));
+        self.rows = of_keys.filter_map(|equal| equal.iter().max()).map(|row| self.rows[*row]).collect();
+    }
+
     /// Appends a key, and returns its row without a value.
     #[inline]
     fn push_key(&mut self, shard: u16, key: &[u8]) -> Result<Row> {

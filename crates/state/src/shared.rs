@@ -1,6 +1,7 @@
 //! State shared by all parts of an open store: the database, the memory meter, the numbers that order freezes and
 //! writes, and the poison flag.
 
+use crate::changes::Logging;
 use crate::database::{Database, Layout};
 use crate::error::{Error, ErrorKind, Result};
 use crate::memory::Meter;
@@ -9,8 +10,8 @@ use crate::place::Place;
 use crate::rows::StoredForm;
 use crate::values::ValueType;
 use std::path::PathBuf;
-use std::sync::OnceLock;
 use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU64, Ordering};
+use std::sync::{Mutex, OnceLock};
 
 pub(crate) struct Shared {
     pub(crate) database: Database,
@@ -46,6 +47,9 @@ pub(crate) struct Shared {
     pub(crate) served: AtomicU64,
     /// Number of partitions locked by tasks.
     pub(crate) tasks: AtomicU64,
+    pub(crate) logging: Mutex<Logging>,
+    /// Whether `logging` has a log. Each row asks.
+    pub(crate) logs_changes: AtomicBool,
     poison: OnceLock<String>,
 }
 
@@ -79,6 +83,8 @@ impl Shared {
             operators: AtomicU64::new(0),
             served: AtomicU64::new(0),
             tasks: AtomicU64::new(0),
+            logging: Mutex::default(),
+            logs_changes: AtomicBool::new(false),
             poison: OnceLock::new(),
         }
     }

@@ -73,7 +73,7 @@ pub(crate) struct Operators {
     /// All operators of the snapshot, whether open or not.
     pub(crate) stored: BTreeMap<String, OperatorRecord>,
     /// The batch of the latest freeze.
-    frozen_batch: Option<u64>,
+    pub(crate) frozen_batch: Option<u64>,
 }
 
 /// What the database contains.

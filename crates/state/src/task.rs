@@ -1,5 +1,6 @@
 //! The course of a task in a partition of any type: its new keys, its reads from the database, and its end.
 
+use crate::changes::Staged;
 use crate::error::{Error, Result};
 use crate::evicted::Evicted;
 use crate::hash;
@@ -54,6 +55,7 @@ pub(crate) struct Core<S: ?Sized = dyn Values> {
     pub(crate) task_removed: i64,
     /// Changes for the operator's view, if it has one.
     pub(crate) served: Option<Collected>,
+    pub(crate) staged: Staged,
     pub(crate) released: Released,
     pub(crate) notable: Notable,
     pub(crate) remembered: Option<u64>,
@@ -88,6 +90,7 @@ impl<V> Core<Entries<V>> {
             visiting: Progress::default(),
             task_removed: 0,
             served: is_served.then(Collected::default),
+            staged: Staged::default(),
             released: Released::default(),
             notable: Notable::default(),
             remembered: None,
@@ -182,7 +185,10 @@ impl Core {
     pub(crate) fn commit_task(&mut self) -> Result<()> {
         self.operator.shared.check_poison()?;
         self.check_changes()?;
+        self.stage_changes()?;
         self.write_released()?;
+        let logged = self.log_staged();
+        self.operator.shared.guard(logged)?;
         self.task_spills.append(&mut self.released.files);
         self.task_changes = self.table.entries.changes();
         self.remembered.take_if(|_| self.task_changes > 0 || !self.task_spills.is_empty());
@@ -239,7 +245,7 @@ impl Core {
         self.table.entries.clear_log(false);
         self.undo_bytes.clear();
         self.visiting = Progress::default();
-        self.released = Released::default();
+        (self.staged, self.released) = Default::default();
         (self.task_removed, self.task_reads) = (0, 0);
         self.task_open = false;
         self.report();

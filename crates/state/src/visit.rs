@@ -367,6 +367,7 @@ impl Core {
                 value.check(self.form.codec, false).map_err(|error| error.context(operator.named()))?;
                 file.put(full, Some(scratch))?;
             }
+            self.staged.push(shared, (u16::from_be_bytes([full[0], full[1]]), key), &*value, &self.form)?;
             if let Some(served) = &mut self.served {
                 served.push(&KeyBytes::new(key), &*value, operator.heap_bytes(&*value), shared.collected_limit_bytes());
             }

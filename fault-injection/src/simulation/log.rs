@@ -63,7 +63,7 @@ pub(super) struct WatchedLog {
 
 /// Returns whether a block is a note of the engine. No plan takes it, and it has no records.
 pub(super) fn is_note(block: &Block) -> bool {
-    block.source == "/arrived"
+    ["/arrived", "/results"].contains(&&*block.source)
 }
 
 /// Returns the batch after which an entry voids all plans.

@@ -9,6 +9,7 @@ mod encode;
 mod format;
 mod mirror;
 mod records;
+mod stored;
 
 pub use cursor::{Cursor, Digest};
 pub use encode::{Encode, Encoded, EncodedSink, Json, KeyValue, KeyedJson, Text, ValueOnly};

@@ -229,11 +229,16 @@ impl Records {
     /// Appends a record with a note from an encoder to its sink. The note is no output, and not part of the digest.
     #[doc(hidden)]
     pub fn push_noted(&mut self, key: Option<&[u8]>, value: &[u8], note: &[&[u8]]) {
+        self.note_next(note);
+        self.push(key, Some(value));
+    }
+
+    /// Sets the note of the next record.
+    pub(super) fn note_next(&mut self, note: &[&[u8]]) {
         let (notes, ends) = &mut self.notes;
         ends.resize(self.entries.len(), notes.len());
         note.iter().for_each(|part| notes.extend_from_slice(part));
         ends.push(notes.len());
-        self.push(key, Some(value));
     }
 
     /// Sets the timestamp of the next records that set none.

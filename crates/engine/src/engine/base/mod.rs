@@ -13,6 +13,7 @@ pub(crate) mod missed;
 pub(crate) mod names;
 pub(crate) mod pace;
 pub(crate) mod plans;
+pub(crate) mod results;
 pub(crate) mod routes;
 pub(crate) mod rules;
 pub(crate) mod settings;

@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, VecDeque};
 
 use super::machine::Planned;
+use super::results::{self, Sealed, Series};
 use crate::answers::{self, Answers, Pieces};
 use crate::engine::legacy::heritage::Traces;
 use millpond_connector::bytes::Reader;
@@ -59,6 +60,7 @@ struct StoredPlan {
     plan: BatchPlan,
     logged: Logged,
     answers: Answers,
+    result: Option<Sealed>,
 }
 
 impl StoredPlan {
@@ -85,7 +87,7 @@ pub(crate) struct Plans {
 impl Plans {
     pub(crate) fn push(&mut self, plan: BatchPlan, logged: Logged) {
         self.withdrawn.clear();
-        self.after_snapshot.push_back(StoredPlan { plan, logged, answers: Answers::default() });
+        self.after_snapshot.push_back(StoredPlan { plan, logged, answers: Answers::default(), result: None });
     }
 
     pub(crate) fn get(&self, batch: BatchTime) -> Option<&BatchPlan> {
@@ -110,6 +112,25 @@ impl Plans {
             stored.answers = answers;
             self.answered = self.answered.max(batch);
         }
+    }
+
+    /// Returns the sealed result of a plan. Whether it counts depends on the sinks.
+    pub(crate) fn result(&self, batch: BatchTime) -> Option<&Sealed> {
+        let position = self.after_snapshot.binary_search_by_key(&batch, |stored| stored.plan.last).ok()?;
+        self.after_snapshot[position].result.as_ref()
+    }
+
+    /// Replaces it, unless the plan is before S. Later results have built on another attempt, and become void.
+    pub(crate) fn set_result(&mut self, batch: BatchTime, result: Sealed) {
+        let mut result = Some(result);
+        for stored in self.after_snapshot.iter_mut().rev().take_while(|stored| stored.plan.last >= batch) {
+            stored.result = result.take_if(|_| stored.plan.last == batch);
+        }
+    }
+
+    /// Returns the newest batch with a sealed result.
+    pub(crate) fn newest_sealed(&self) -> Option<BatchTime> {
+        self.after_snapshot.iter().rfind(|stored| stored.result.is_some()).map(|stored| stored.plan.last)
     }
 
     /// Returns the newest batch with logged answers.
@@ -173,6 +194,7 @@ pub(crate) struct LogState {
     /// The last complete plan, which short plans refer to.
     whole: Option<WholePlan>,
     pieces: Pieces,
+    series: Series,
     /// The blocks that a withdrawal would free, each after its batch.
     taken: Vec<(BatchTime, (BlockId, String))>,
     /// The first plan after S whose positions are missing from the log.
@@ -189,6 +211,11 @@ impl LogState {
             LogEntry::Block(block) if block.source == answers::SOURCE => {
                 if let Some((batch, answers)) = self.pieces.add(&block.payload)? {
                     self.plans.set_answers(batch, answers);
+                }
+            }
+            LogEntry::Block(block) if block.source == results::SOURCE => {
+                if let Some((batch, result)) = self.series.add(at, &block.payload)? {
+                    self.plans.set_result(batch, result);
                 }
             }
             LogEntry::Block(block) if block.source == WITHDRAWN => self.withdraw(&block.payload)?,

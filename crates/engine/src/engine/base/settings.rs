@@ -79,7 +79,7 @@ impl Settings {
             limits: Parts::of(1 << 30),
             task_attempts: 4,
             recovery_attempts: None,
-            retained_checkpoints: 10,
+            retained_checkpoints: 2,
             missed_slides: MissedSlides::default(),
             align_ms: None,
             graceful_stop_timeout: None,

@@ -112,10 +112,11 @@ impl Driver {
         let no_plan = || Error::new(ErrorKind::Restart, format!("batch {batch} has no plan"));
         let plan = self.journal.plans.get(batch).ok_or_else(no_plan)?;
         let times = BatchTimes { first: plan.first, last: plan.last, interval_ms: self.settings.interval_ms() };
+        let result = self.results.open.clone().filter(|_| !is_trial);
         let targets = if is_trial {
             self.outputs.sinks.iter().map(|_| OutputTarget::new(None)).collect()
         } else {
-            self.outputs.targets(self.mailbox.incarnation, plan, self.positions_after(batch))
+            self.outputs.targets(self.mailbox.incarnation, plan, self.positions_after(batch), result.as_ref())
         };
         let is_fixed = self.is_fixed(batch);
         let legacy = plan.earlier.as_ref().map_or_else(|| Legacy::none().clone(), |earlier| earlier.legacy(is_fixed));
@@ -143,10 +144,12 @@ impl Driver {
             inputs,
             empty,
             targets,
+            result,
         })
     }
 
     fn compute(&mut self, batch: BatchTime) -> Result<()> {
+        self.begin_result(batch);
         let job = self.job(batch, false)?;
         self.begun = self.begun.max(batch);
         *self.contacts.outside.occasion() = self.occasion(batch);
@@ -206,20 +209,24 @@ impl Driver {
                 let over_limit = over_limit
                     || !differing.is_empty()
                     || has_answers && self.journal.plans.answer_bytes() > self.settings.limits.output;
-                let added = self.state.totals.computed(batch, &added, self.machine.committed);
+                let totals = self.state.totals.computed(batch, &added, self.machine.committed);
+                let applied_ms = match self.end_result(&digests, &added) {
+                    Ok(applied_ms) => applied_ms,
+                    Err(error) => return self.failed(None, 0, error),
+                };
                 if batch > self.machine.committed && !self.is_following() {
                     self.reporting.observer.noted(batch, std::mem::take(&mut reported.noted));
                 }
-                self.reporting.observer.computed(batch, added, *reported, self.clock.now_ms());
+                self.reporting.observer.computed(batch, totals, *reported, self.clock.now_ms());
                 if let Some(state) = state {
                     self.reporting.state(state);
                 }
                 let took_ms = self.state.computing_ms(self.clock.now_ms()) + unread.as_millis() as u64;
                 Event::Computed {
                     batch,
-                    took_ms: took_ms.saturating_sub(queued.as_millis() as u64),
+                    took_ms: applied_ms.unwrap_or(took_ms.saturating_sub(queued.as_millis() as u64)),
                     over_limit,
-                    has_answers,
+                    has_answers: has_answers || applied_ms.is_some(),
                 }
             }
             Computed::Frozen { batch, frozen } => self.frozen(batch, frozen),

@@ -17,6 +17,7 @@ mod parser;
 mod recover;
 mod replay;
 pub(crate) mod resources;
+mod results;
 mod rhythm;
 mod search;
 pub(crate) mod start;
@@ -99,6 +100,7 @@ pub(crate) struct Driver {
     /// When the pause of a postponed batch or of an outage ends.
     rest_ends: Option<Instant>,
     replay: Replay,
+    results: results::Results,
     rhythm: rhythm::Rhythm,
 }
 

@@ -161,8 +161,8 @@ impl Driver {
     }
 
     pub(super) fn log_answers(&mut self, batch: BatchTime) -> Result<Event> {
-        fail::fail_point!("answers-received");
         if let Some(answers) = self.contacts.unlogged.get(&batch) {
+            fail::fail_point!("answers-received");
             let new = Answers(answers.0[self.journal.plans.answers(batch).0.len()..].to_vec());
             let (runtime, waits) = (&self.clock.runtime, self.reporting.on_full_disk(self.clock.now_ms()));
             when_there_is_room(runtime, self.settings.full_disk_wait, &waits, || {
@@ -172,9 +172,10 @@ impl Driver {
                 tracing::warn!(source, origin = record.origin, %batch, order, "a record is skipped");
                 self.reporting.observer.metrics().skipped(source.split('/').next().unwrap_or_default());
             }
+            fail::fail_point!("answers-logged");
         }
         self.contacts.unlogged.retain(|of, _| *of > batch);
-        fail::fail_point!("answers-logged");
+        self.seal_result()?;
         Ok(Event::Answered)
     }
 

@@ -11,7 +11,6 @@ use crate::engine::base::manifest::{Additions, Manifest, SinkState};
 use crate::engine::base::settings::Settings;
 use crate::engine::parts::inputs::SourceContext;
 use crate::engine::parts::outputs::{Outputs, SinkInfo};
-use crate::engine::stored::directory;
 use crate::engine::stored::fit;
 use crate::engine::stored::history::Entry;
 use crate::engine::stored::journal::Journal;
@@ -32,7 +31,7 @@ impl Driver {
     /// The second half of a start: sinks, state and sources. `unplanned` are the blocks in the log that are in no plan,
     /// with their sources.
     pub(super) fn recover_from_outside(&mut self, schedule: Schedule, unplanned: Vec<(BlockId, String)>) -> Result<()> {
-        let snapshot = self.journal.manifest.batch;
+        let (saved, may_apply) = (self.journal.manifest.batch, !self.with_results(self.journal.planned())?.is_empty());
         self.inputs.prefetch(&self.journal.plans, &self.settings.application);
         // The state is opened while the sinks wait for their servers. It is thrown away if the start is refused.
         let starts = self.outputs.starts(&self.settings.application, &self.journal, &self.state.directory);
@@ -40,13 +39,16 @@ impl Driver {
         let (has_threads, wall_ms) = (self.clock.runtime.has_threads(), self.clock.clock.wall_ms());
         let (committed, opened) = beside(
             has_threads,
-            || state.open(snapshot, &settings.renamed),
+            || if may_apply { state.open_store(saved) } else { state.open(saved, &settings.renamed) },
             || {
                 peek_sinks(outputs, journal, member.as_ref(), settings, &starts)?;
                 fence_sinks(outputs, journal, member.as_mut(), settings, &starts, wall_ms)
             },
         );
-        let committed = committed?;
+        committed?;
+        let opened = if may_apply { self.take_results(opened, &unplanned)? } else { opened };
+        let snapshot = self.journal.manifest.batch;
+        let committed = self.outputs.committed(snapshot);
         self.continue_records(snapshot);
         tracing::debug!(%committed, "sinks fenced");
         fail::fail_point!("recovery-sinks-fenced");
@@ -73,20 +75,26 @@ impl Driver {
         opened?;
         tracing::debug!(%snapshot, "state opened");
         fail::fail_point!("recovery-state-opened");
+        // Results of the next batches would not fit the stored rows.
+        let is_migrated =
+            self.logs_results() && self.state.store()?.layout() != self.state.manifest(saved.as_ms())?.layout();
         if self.journal.is_changed(&self.settings)
+            || is_migrated
             || !undone.is_empty()
             || self.alone.as_ref().is_some_and(Alone::moves_in)
             || self.member.as_ref().is_some_and(|member| member.skips_other_version)
         {
-            self.check_removed(committed, &undone)?;
+            self.check_removed(saved, committed, &undone)?;
             // Publish a checkpoint for the new program before its first batch runs (H12).
             let mut manifest = self.manifest_for_new_program();
-            if replayed > snapshot && !self.contacts.added.is_empty() {
+            if replayed > snapshot && (self.logs_results() || !self.contacts.added.is_empty()) {
                 manifest.additions = Some(Additions { names: self.contacts.added.to_vec(), replayed });
             }
             self.ask_role(role::Event::Changing)?;
-            directory::publish(&self.state.store()?, &*self.state.directory.snapshots, &manifest)?;
+            self.state.publish(&manifest)?;
             self.journal.manifest = manifest;
+        } else if snapshot > saved {
+            self.state.publish(&self.journal.manifest)?;
         }
         // The state of an application that moves into a cluster can be large, so it is uploaded while the application runs.
         let is_new = snapshot == self.journal.manifest.zero
@@ -103,11 +111,27 @@ impl Driver {
             // An added sink begins at the checkpoint, but readers have seen later state.
             self.machine.reached = replayed;
         }
+        if self.logs_results() && replayed > snapshot {
+            // Results can lead on only from there.
+            self.machine.owes_full = replayed;
+        }
         self.begin_replay();
         tracing::info!(
             directory = %self.state.directory.name(), %snapshot, %committed, planned = %self.machine.planned, "recovered"
         );
         Ok(())
+    }
+
+    /// Continues from the committed results, and opens the operators. Nothing is published yet, because the start may be refused.
+    ///
+    /// Returns the error of the state apart, because those about the program come first.
+    fn take_results(&mut self, opened: Result<()>, unplanned: &[(BlockId, String)]) -> Result<Result<()>> {
+        let settled = self.deliver_results()?;
+        let applied = opened.and_then(|()| self.apply_results(settled));
+        if settled > self.journal.manifest.batch {
+            self.continue_from(self.manifest_after(settled, || unplanned.iter().map(|(block, _)| *block).min()));
+        }
+        Ok(applied.and_then(|()| self.state.open_operators(&self.settings.renamed)))
     }
 
     /// Starts the sources after the newest plan.
@@ -151,10 +175,12 @@ impl Driver {
         let fenced = self.fence_again(Self::serve_committed)?;
         self.check_room()?;
         self.drop_state()?;
+        self.outputs.take_cursors(fenced, self.journal.manifest.batch);
+        self.save_results()?;
         let manifest = &self.journal.manifest;
         self.state.totals.recover(&manifest.accumulators);
         self.outputs.recover(manifest);
-        let committed = self.outputs.take_cursors(fenced, manifest.batch);
+        let committed = self.outputs.committed(manifest.batch);
         let (snapshot, replayed) = (manifest.batch, self.batches_after(manifest.batch));
         self.release(committed);
         self.contacts.reset();
@@ -262,7 +288,7 @@ impl Driver {
 
     /// Refuses operators and sinks that are in the checkpoint but not in the program, unless the user confirmed their
     /// removal.
-    fn check_removed(&self, committed: BatchTime, undone: &[String]) -> Result<()> {
+    fn check_removed(&self, saved: BatchTime, committed: BatchTime, undone: &[String]) -> Result<()> {
         let store = self.state.store()?;
         for operator in store.unopened_operators() {
             fit::check_removable(&operator, &self.settings, undone, &self.state.directory.name())?;
@@ -281,7 +307,7 @@ impl Driver {
         {
             let loss = if self.state.directory.has_staged_output(name)? {
                 format!("has not uploaded the committed output in {}", self.state.directory.sink_path(name).display())
-            } else if committed > manifest.batch {
+            } else if committed > saved {
                 format!("may not have committed up to {committed}")
             } else {
                 continue;

@@ -164,6 +164,7 @@ impl Opened {
             is_freezing_next: false,
             rest_ends: None,
             replay: Replay::default(),
+            results: Default::default(),
             rhythm,
         };
         let (is_new, began_ms) = (driver.journal.runs.is_empty(), driver.clock.now_ms());

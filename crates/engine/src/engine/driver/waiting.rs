@@ -109,9 +109,13 @@ impl Driver {
         self.check_room()?;
         self.adopt_newest_checkpoint()?;
         self.drop_state()?;
-        self.open_state()?;
+        let applied = self.with_results(committed)?.pop().unwrap_or_default();
+        self.state.open_store(self.journal.manifest.batch)?;
+        self.apply_results(applied)?;
+        self.state.open_operators(&self.settings.renamed)?;
+        self.state.set_limit(self.settings.limits.state);
         self.contacts.outside.signals.watch.set_interrupted(false);
-        self.try_batches(|batch| batch <= committed, self.clock.now() + super::search::LIMIT)?;
+        self.try_batches(|batch| applied < batch && batch <= committed, self.clock.now() + super::search::LIMIT)?;
         self.state.show(committed);
         Ok(())
     }

@@ -19,9 +19,15 @@ pub(crate) struct Totals {
 impl Totals {
     /// Starts with the values of a checkpoint.
     pub(crate) fn new(accumulators: Arc<[Accumulator]>, checkpoint: &BTreeMap<String, i64>) -> Self {
-        let totals = Totals { accumulators, computed: checkpoint.clone(), uncommitted: VecDeque::new() };
-        totals.accumulators.iter().zip(totals.values()).for_each(|(accumulator, value)| accumulator.set(value));
+        let mut totals = Totals { accumulators, computed: BTreeMap::new(), uncommitted: VecDeque::new() };
+        totals.show(checkpoint);
         totals
+    }
+
+    /// Continues from the values of a checkpoint, and shows them as committed.
+    pub(crate) fn show(&mut self, checkpoint: &BTreeMap<String, i64>) {
+        self.recover(checkpoint);
+        self.accumulators.iter().zip(self.values()).for_each(|(accumulator, value)| accumulator.set(value));
     }
 
     /// Returns to the values of a checkpoint after an in-process recovery. Values already shown as committed stay.

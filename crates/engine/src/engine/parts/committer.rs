@@ -189,6 +189,12 @@ impl<F: Fn(Outcome)> Work<F> {
                 let written = self.write(batch, batch, sink, records, &[]);
                 let _ = answer.send(written.and_then(|()| self.commit(batch, &[(sink, cursor)], &[], None)));
             }
+            Order::WriteNow { batch, of, sink, records, positions, answer } => {
+                let _ = answer.send(self.write(batch, of, sink, records, &positions));
+            }
+            Order::CommitNow { batch, cursors, positions, answer } => {
+                let _ = answer.send(self.commit(batch, &cursors, &positions, None).and_then(|()| self.remember()));
+            }
             Order::Rehearse { cursors, output, positions, answer } => {
                 let batch = cursors.first().map(|(_, cursor)| cursor.batch).unwrap_or_default();
                 let written = output

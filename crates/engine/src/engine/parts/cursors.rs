@@ -100,6 +100,11 @@ impl Outputs {
             sink.cursor = cursor.filter(|_| sink.keeps_cursors());
             sink.is_fenced = true;
         }
+        self.committed(snapshot)
+    }
+
+    /// Returns C.
+    pub(crate) fn committed(&self, snapshot: BatchTime) -> BatchTime {
         let at = |sink: &SinkInfo| sink.cursor.as_ref().map_or(snapshot, |cursor| cursor.batch);
         // Without sinks, it is unknown what was committed: everything after S runs again, at least once.
         self.sinks.iter().map(at).min().unwrap_or(snapshot)

@@ -177,7 +177,7 @@ impl Inputs {
 
     /// Lets the sources begin to fetch what a restart has to compute again.
     pub(crate) fn prefetch(&mut self, plans: &Plans, application: &str) {
-        let first = plans.iter().find(|plan| plan.records() > 0);
+        let first = plans.after(plans.newest_sealed().unwrap_or_default()).find(|plan| plan.records() > 0);
         for source in &mut self.sources {
             let name = source.name().clone();
             let plan = first.and_then(|plan| planned(plan, &name));

@@ -40,6 +40,22 @@ pub(crate) enum Order {
         cursor: Cursor,
         answer: Sender<Result<()>>,
     },
+    /// Write logged output during a recovery.
+    WriteNow {
+        batch: BatchTime,
+        of: BatchTime,
+        sink: usize,
+        records: Records,
+        positions: Arc<[SourcePositions]>,
+        answer: Sender<Result<()>>,
+    },
+    /// Commit that output.
+    CommitNow {
+        batch: BatchTime,
+        cursors: Vec<(usize, Cursor)>,
+        positions: Arc<[SourcePositions]>,
+        answer: Sender<Result<()>>,
+    },
     /// Write and prepare a batch, and abort it, to see whether the sinks take it. No batch is open.
     Rehearse {
         cursors: Vec<(usize, Cursor)>,

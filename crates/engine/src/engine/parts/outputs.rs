@@ -8,6 +8,7 @@ use super::mailbox::{Message, Reporter};
 use super::orders::{Order, Room, Saving};
 use crate::engine::base::actor::Runtime;
 use crate::engine::base::manifest::{Manifest, SinkState};
+use crate::engine::base::results::OpenResult;
 use crate::engine::base::rules::Stored;
 use crate::engine::base::settings::Settings;
 use crate::engine::stored::refusals::SINK;
@@ -159,12 +160,54 @@ impl Outputs {
         })
     }
 
+    /// Returns the place of a sink in a commit.
+    ///
+    /// Records for other machines commit first: no sink may have a batch whose plan only this machine knows (CL18). Sinks that can
+    /// still refuse a record follow, so that an order can leave it out everywhere.
+    fn rank(&self, sink: usize) -> (bool, bool) {
+        (!self.is_for_records(sink), !self.sinks[sink].checks_in_commit)
+    }
+
+    /// Returns whether the result of a batch has the output of a sink. That of the first sink with a cursor is not needed, because
+    /// its commit decides whether the result counts.
+    pub(crate) fn is_logged(&self, sink: usize, batch: BatchTime) -> bool {
+        let with_cursors = (0..self.sinks.len()).filter(|number| self.sinks[*number].keeps_cursors());
+        self.sinks[sink].is_to_commit(batch) && with_cursors.min_by_key(|number| self.rank(*number)) != Some(sink)
+    }
+
+    /// Writes logged output of the batch `of`, to be committed with `batch`, and waits.
+    pub(crate) fn write_now(
+        &self,
+        sink: usize,
+        (batch, of): (BatchTime, BatchTime),
+        records: Records,
+        positions: Arc<[SourcePositions]>,
+    ) -> Result<()> {
+        self.committer.ask(|answer| Order::WriteNow { batch, of, sink, records, positions, answer })?
+    }
+
+    /// Commits logged output, and waits.
+    pub(crate) fn commit_now(
+        &mut self,
+        batch: BatchTime,
+        mut cursors: Vec<(usize, Cursor)>,
+        positions: Arc<[SourcePositions]>,
+    ) -> Result<()> {
+        cursors.sort_by_key(|(sink, _)| self.rank(*sink));
+        self.committer.ask(|answer| Order::CommitNow { batch, cursors: cursors.clone(), positions, answer })??;
+        for (number, cursor) in cursors {
+            self.sinks[number].cursor = Some(cursor).filter(|_| self.sinks[number].keeps_cursors());
+        }
+        Ok(())
+    }
+
     /// Returns where the tasks of a batch send their output. Sinks that have already committed the batch get none.
     pub(crate) fn targets(
         &self,
         incarnation: u64,
         plan: &BatchPlan,
         positions: Vec<SourcePositions>,
+        result: Option<&Arc<OpenResult>>,
     ) -> Vec<Arc<OutputTarget>> {
         let batch = plan.last;
         let (queue, positions): (_, Arc<[SourcePositions]>) = (self.committer.queue(), positions.into());
@@ -176,7 +219,11 @@ impl Outputs {
                 return OutputTarget::new(None);
             };
             let positions = positions.clone();
-            let write = move |of, records| queue.write(incarnation, batch, of, number, records, positions.clone());
+            let (name, result) = (sink.name.clone(), result.filter(|_| self.is_logged(number, batch)).cloned());
+            let write = move |of, records| {
+                result.iter().for_each(|result| result.add_output(&name, of, &records));
+                queue.write(incarnation, batch, of, number, records, positions.clone());
+            };
             let piece_bytes =
                 if sink.takes_pieces { (self.buffer_bytes as usize / 2).max(LEAST_PIECE_BYTES) } else { usize::MAX };
             OutputTarget::in_pieces(Some(Box::new(write)), piece_bytes)
@@ -285,9 +332,6 @@ impl Outputs {
     }
 
     /// Orders a commit. Its outcome goes to the driver's mailbox. `saving` is set if the changes of the batch are being saved.
-    ///
-    /// Records for other machines commit first: no sink may have a batch whose plan only this machine knows (CL18). Sinks that can
-    /// still refuse a record follow, so that an order can leave it out everywhere.
     pub(crate) fn commit(
         &self,
         incarnation: u64,
@@ -296,7 +340,7 @@ impl Outputs {
         positions: Vec<SourcePositions>,
         saving: Option<Saving>,
     ) {
-        cursors.sort_by_key(|(sink, _)| (!self.is_for_records(*sink), !self.sinks[*sink].checks_in_commit));
+        cursors.sort_by_key(|(sink, _)| self.rank(*sink));
         self.committer.order(Order::Commit { incarnation, batch, cursors, positions: positions.into(), saving });
     }
 

@@ -18,7 +18,7 @@ use super::questions::Reading;
 use super::workers::{BatchRunner, Compute, Computed, Job};
 use crate::engine::base::actor::{Runtime, Worker};
 use crate::engine::base::manifest::Manifest;
-use crate::engine::stored::directory::Directory;
+use crate::engine::stored::directory::{self, Directory};
 use crate::stream::{AnyOperator, GraphParts, Readable};
 use millpond_connector::error::{Error, ErrorKind, Result};
 use millpond_connector::guard::{self, Place};
@@ -109,10 +109,11 @@ impl ProgramState {
     /// Opens the state of the newest checkpoint, which must be that of `batch`. Operators in `renamed`, pairs of old and
     /// new name, keep their state.
     pub(crate) fn open(&mut self, batch: BatchTime, renamed: &[(String, String)]) -> Result<()> {
-        self.incidents.clone().run(|| self.open_operators(batch, renamed))
+        self.open_store(batch).and_then(|()| self.open_operators(renamed))
     }
 
-    fn open_operators(&mut self, batch: BatchTime, renamed: &[(String, String)]) -> Result<()> {
+    /// The first half of [`open`](Self::open). Logged rows can be applied before the second.
+    pub(crate) fn open_store(&mut self, batch: BatchTime) -> Result<()> {
         let (store, manifest, snapshot) = self.directory.open_state(&self.operators)?;
         self.stored_bytes = snapshot.manifest().bytes();
         if manifest.batch != batch {
@@ -121,9 +122,24 @@ impl ProgramState {
             return Err(Error::new(ErrorKind::Restart, what));
         }
 
-        open_operators(&store, &self.operators, renamed)?;
         self.store = Some(store);
         Ok(())
+    }
+
+    /// The second half of [`open`](Self::open), which may migrate values.
+    pub(crate) fn open_operators(&mut self, renamed: &[(String, String)]) -> Result<()> {
+        let store = self.store()?;
+        self.incidents.run(|| open_operators(&store, &self.operators, renamed))
+    }
+
+    pub(crate) fn has_operators(&self) -> bool {
+        !self.operators.is_empty()
+    }
+
+    /// Publishes the open state as a full checkpoint. No batch has changed it.
+    pub(crate) fn publish(&mut self, manifest: &Manifest) -> Result<()> {
+        self.checkpoint_begun = Some(manifest.batch);
+        directory::publish(&self.store()?, &*self.directory.snapshots, manifest)
     }
 
     pub(crate) fn store(&self) -> Result<StateStore> {
@@ -251,7 +267,7 @@ impl ProgramState {
         Ok(Manifest::decode(&self.manifest(oldest)?.meta)?.log)
     }
 
-    fn manifest(&self, batch_ms: u64) -> Result<millpond_state::Manifest> {
+    pub(crate) fn manifest(&self, batch_ms: u64) -> Result<millpond_state::Manifest> {
         Ok(millpond_state::Manifest::decode(&self.directory.snapshots.manifest(batch_ms)?)?)
     }
 

@@ -13,6 +13,7 @@ use super::questions::Reading;
 use crate::engine::base::BatchTimes;
 use crate::engine::base::actor::Runtime;
 use crate::engine::base::aside::on_threads;
+use crate::engine::base::results::OpenResult;
 use crate::engine::base::settings::{SHARDS, Settings};
 use crate::engine::stored::directory::Directory;
 use crate::exec::{Accumulator, Executor, Pool, Reported, TaskReports, Trial, accumulator};
@@ -70,6 +71,8 @@ pub(crate) struct Job {
     /// Inputs for a batch without records.
     pub(crate) empty: Vec<Input>,
     pub(crate) targets: Vec<Arc<OutputTarget>>,
+    /// Takes the rows that it changes.
+    pub(crate) result: Option<Arc<OpenResult>>,
 }
 
 /// Settings for reporting output operations to listeners.
@@ -220,6 +223,7 @@ impl BatchRunner {
             inputs,
             empty,
             targets,
+            result,
             ..
         } = job;
         let span = tracing::info_span!("batch", time = %times.last);
@@ -230,6 +234,9 @@ impl BatchRunner {
         // Each batch of the range reads the previous one's changes, so they must stay in memory. The range was
         // planned because they fitted, but the memory limit may have been lowered since.
         store.hold_changes(self.is_several(times));
+        if let Some(result) = result {
+            store.log_changes(Arc::new(move |parts| result.add_changes(parts)));
+        }
         self.executor.reports.on_failure(trial, &self.hidden);
         // Dropping the batch's data can run user code too, so it happens inside.
         let compute = || {
@@ -251,6 +258,7 @@ impl BatchRunner {
             Ok(())
         };
         let (outcome, noted) = self.executor.reports.watch.during(times.last, || incidents.watch(compute));
+        store.end_changes();
         store.computed(times.last.as_ms());
         let mut reported = self.executor.reports.take();
         reported.noted = noted;

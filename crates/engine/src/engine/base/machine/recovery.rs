@@ -62,6 +62,7 @@ impl Machine {
             _ => Phase::Live,
         };
         self.snapshot = snapshot;
+        self.plans.retain(|plan| plan.last > snapshot);
         // C advances here if only the answer to a commit was lost.
         self.set_committed(committed);
         self.computed = snapshot;

@@ -1,0 +1,237 @@
+//! The result of a batch in the log: the rows that it has changed, and output that a sink may still need (docs/formats.md, "Results").
+//!
+//! A result is a series of sections. They are cut into pieces, and the seal follows with the rest. Only a sealed result can count.
+
+use std::collections::BTreeMap;
+use std::sync::mpsc::{Receiver, Sender, channel};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+
+use millpond_connector::bytes::{Reader, Writer};
+use millpond_connector::error::{Error, ErrorKind, Result};
+use millpond_connector::log::{BatchLog, Block, LogEntry};
+use millpond_connector::sink::{Digest, Records};
+use millpond_connector::source::BlockId;
+use millpond_connector::time::BatchTime;
+
+/// Pieces and seals are logged as blocks of this source. No real one has a slash in its name.
+pub(crate) const SOURCE: &str = "/results";
+const VERSION: u8 = 1;
+const PIECE_BYTES: usize = 256 << 10;
+
+/// The kinds of entries.
+const PIECE: u8 = 1;
+const SEAL: u8 = 2;
+/// The kinds of sections.
+const CHANGES: u8 = 1;
+const OUTPUT: u8 = 2;
+/// The length of a section's kind and size.
+const HEAD_BYTES: usize = 9;
+
+/// What a result has beside its sections.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub(crate) struct Seal {
+    /// The hash over all plans up to its own.
+    pub(crate) plans: u64,
+    /// Of the state that the rows belong to.
+    pub(crate) layout: u64,
+    /// All sinks had committed this batch, also those without a cursor.
+    pub(crate) delivered: BatchTime,
+    /// Their values after the batch.
+    pub(crate) accumulators: BTreeMap<String, i64>,
+    /// Of each sink with output in the batch: its digest, and whether the result has that output.
+    pub(crate) outputs: BTreeMap<String, (Digest, bool)>,
+}
+
+/// A result whose seal is durable.
+#[derive(Clone, Debug)]
+pub(crate) struct Sealed {
+    pub(crate) seal: Seal,
+    /// Its pieces, and then the seal.
+    entries: Vec<BlockId>,
+}
+
+pub(crate) enum Section<'b> {
+    /// A chunk that the state has logged.
+    Changes(&'b [u8]),
+    /// Encoded records of a sink, with the batch time that has produced them.
+    Output { sink: &'b str, of: BatchTime, records: &'b [u8] },
+}
+
+fn begin_entry(kind: u8, batch: BatchTime, index: usize) -> Writer {
+    let mut out = Writer::new();
+    out.u8(VERSION);
+    out.u8(kind);
+    out.u64(batch.as_ms());
+    out.u64(index as u64);
+    out
+}
+
+fn entry(payload: Writer) -> LogEntry {
+    LogEntry::Block(Block { source: SOURCE.into(), records: 0, position: Vec::new(), payload: payload.into_bytes() })
+}
+
+/// Returns the batch and the index of an entry, its seal if it is the last one, and its part of the sections.
+fn decode(payload: &[u8]) -> Result<(BatchTime, u64, Option<Seal>, &[u8])> {
+    let mut bytes = Reader::new("the result of a batch", payload);
+    bytes.version(VERSION)?;
+    let (kind, batch, index) = (bytes.u8()?, BatchTime::from_ms(bytes.u64()?), bytes.u64()?);
+    let seal = match kind {
+        PIECE => None,
+        SEAL => Some(Seal::read(&mut bytes)?),
+        _ => return Err(bytes.unknown("kind", kind)),
+    };
+    Ok((batch, index, seal, bytes.rest()))
+}
+
+impl Seal {
+    fn write(&self, out: &mut Writer) {
+        [self.plans, self.layout, self.delivered.as_ms()].into_iter().for_each(|number| out.u64(number));
+        out.list(&Vec::from_iter(&self.accumulators), |out, (name, value)| {
+            out.text(name);
+            out.u64(**value as u64);
+        });
+        out.list(&Vec::from_iter(&self.outputs), |out, (name, (digest, is_logged))| {
+            out.text(name);
+            out.u64(digest.sum);
+            out.u64(digest.count);
+            out.u8(u8::from(*is_logged));
+        });
+    }
+
+    fn read(bytes: &mut Reader<'_>) -> Result<Seal> {
+        let output = |bytes: &mut Reader<'_>| {
+            Ok((bytes.text()?, (Digest { sum: bytes.u64()?, count: bytes.u64()? }, bytes.u8()? != 0)))
+        };
+        Ok(Seal {
+            plans: bytes.u64()?,
+            layout: bytes.u64()?,
+            delivered: BatchTime::from_ms(bytes.u64()?),
+            accumulators: bytes.list(|bytes| Ok((bytes.text()?, bytes.u64()? as i64)))?.into_iter().collect(),
+            outputs: bytes.list(output)?.into_iter().collect(),
+        })
+    }
+}
+
+impl Sealed {
+    /// Reads the sections from the log, one piece at a time.
+    pub(crate) fn read(&self, log: &dyn BatchLog, mut each: impl FnMut(Section<'_>) -> Result<()>) -> Result<()> {
+        let damaged =
+            || Error::new(ErrorKind::Restore, "the result of a batch in the log is damaged. Restore the directory");
+        let mut bytes = Vec::new();
+        for at in &self.entries {
+            let LogEntry::Block(block) = log.read(*at)? else { return Err(damaged()) };
+            bytes.extend_from_slice(decode(&block.payload)?.3);
+            let mut rest = &bytes[..];
+            while let Some(([kind, size @ ..], after)) = rest.split_first_chunk::<HEAD_BYTES>()
+                && let Some((content, after)) = after.split_at_checked(u64::from_le_bytes(*size) as usize)
+            {
+                let mut output = Reader::new("the result of a batch", content);
+                each(match *kind {
+                    CHANGES => Section::Changes(content),
+                    OUTPUT => {
+                        let (sink, of) = (output.str()?, BatchTime::from_ms(output.u64()?));
+                        Section::Output { sink, of, records: output.rest() }
+                    }
+                    _ => return Err(damaged()),
+                })?;
+                rest = after;
+            }
+            bytes.drain(..bytes.len() - rest.len());
+        }
+        if bytes.is_empty() { Ok(()) } else { Err(damaged()) }
+    }
+}
+
+/// Finds the results in a log. A series without its beginning was cleaned from it, and one with a gap or without a seal has failed.
+#[derive(Debug, Default)]
+pub(crate) struct Series {
+    batch: BatchTime,
+    entries: Vec<BlockId>,
+}
+
+impl Series {
+    /// Adds the next entry. Returns the result that it completes, with its batch.
+    pub(crate) fn add(&mut self, at: BlockId, payload: &[u8]) -> Result<Option<(BatchTime, Sealed)>> {
+        let (batch, index, seal, _) = decode(payload)?;
+        if index == 0 {
+            *self = Series { batch, entries: Vec::new() };
+        } else if (batch, index) != (self.batch, self.entries.len() as u64) {
+            *self = Series::default();
+            return Ok(None);
+        }
+        self.entries.push(at);
+        Ok(seal.map(|seal| (batch, Sealed { seal, entries: std::mem::take(&mut self.entries) })))
+    }
+}
+
+/// The result of the batch that is being computed. Any thread can add to it, and full pieces go to the log at once.
+pub(crate) struct OpenResult {
+    pub(crate) batch: BatchTime,
+    log: Arc<dyn BatchLog>,
+    open: Mutex<Open>,
+}
+
+struct Open {
+    /// What no piece has yet.
+    rest: Vec<u8>,
+    pieces: usize,
+    report: Sender<Result<BlockId>>,
+    outcomes: Receiver<Result<BlockId>>,
+}
+
+impl OpenResult {
+    pub(crate) fn new(batch: BatchTime, log: Arc<dyn BatchLog>) -> Arc<Self> {
+        let (report, outcomes) = channel();
+        Arc::new(OpenResult { batch, log, open: Mutex::new(Open { rest: Vec::new(), pieces: 0, report, outcomes }) })
+    }
+
+    fn lock(&self) -> MutexGuard<'_, Open> {
+        self.open.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Returns the size of the sections so far.
+    pub(crate) fn bytes(&self) -> u64 {
+        let open = self.lock();
+        (open.pieces * PIECE_BYTES + open.rest.len()) as u64
+    }
+
+    pub(crate) fn add_changes(&self, parts: &[&[u8]]) {
+        self.add(CHANGES, parts);
+    }
+
+    pub(crate) fn add_output(&self, sink: &str, of: BatchTime, records: &Records) {
+        let mut head = Writer::new();
+        head.text(sink);
+        head.u64(of.as_ms());
+        self.add(OUTPUT, &[head.as_bytes(), &records.encode()]);
+    }
+
+    fn add(&self, kind: u8, parts: &[&[u8]]) {
+        let size = parts.iter().map(|part| part.len() as u64).sum::<u64>().to_le_bytes();
+        let open = &mut *self.lock();
+        for mut part in [&[kind][..], &size].into_iter().chain(parts.iter().copied()) {
+            while let Some(fitting) = part.split_off(..PIECE_BYTES - open.rest.len()) {
+                let (mut piece, report) = (begin_entry(PIECE, self.batch, open.pieces), open.report.clone());
+                piece.rest(&open.rest);
+                piece.rest(fitting);
+                self.log.submit(entry(piece), Box::new(move |outcome| drop(report.send(outcome))));
+                open.rest.clear();
+                open.pieces += 1;
+            }
+            open.rest.extend_from_slice(part);
+        }
+    }
+
+    /// Makes the result durable. `append` writes the seal.
+    pub(crate) fn seal(&self, seal: Seal, append: impl FnOnce(&LogEntry) -> Result<BlockId>) -> Result<Sealed> {
+        let open = self.lock();
+        let mut last = begin_entry(SEAL, self.batch, open.pieces);
+        seal.write(&mut last);
+        last.rest(&open.rest);
+        let at = append(&entry(last))?;
+        let mut entries = open.outcomes.iter().take(open.pieces).collect::<Result<Vec<_>>>()?;
+        entries.sort();
+        entries.push(at);
+        Ok(Sealed { seal, entries })
+    }
+}
