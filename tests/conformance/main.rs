@@ -47,6 +47,7 @@ mod refusals;
 mod renamed_back;
 mod replacing_results;
 mod rescale;
+mod results;
 mod same_results;
 mod savepoints;
 mod service;

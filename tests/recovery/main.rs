@@ -20,6 +20,7 @@ mod model;
 mod objects;
 mod postgres;
 mod receivers;
+mod results;
 mod simulation;
 
 use millpond_test_support::{repetitions, seed};

@@ -1,8 +1,8 @@
 //! An exchange passes records from the tasks of one stage to those of the next.
 //!
 //! Each task `m` of the filling stage produces one bucket for each partition `r` of the reading stage. A reader takes
-//! its buckets by value. If it then fails, its buckets are recomputed from the lineage, for that partition only and if
-//! the lineage allows it.
+//! its buckets by value. If it then fails, its batch fails too: a second attempt of the filling tasks may divide the records
+//! in another way than the one that the other readers have. Only where that cannot happen, or in a data set, are its buckets recomputed.
 
 use std::any::Any;
 use std::marker::PhantomData;
@@ -36,6 +36,8 @@ pub(crate) struct AnyExchange {
     buckets: Vec<Mutex<Vec<Option<AnyBucket>>>>,
     /// By filling task: it was idle, and has no buckets.
     skipped: Vec<AtomicBool>,
+    /// The buckets of one reader may be recomputed alone.
+    may_refill: bool,
     done: AtomicBool,
 }
 
@@ -46,6 +48,7 @@ impl<B: Send + 'static> Exchange<B> {
         readers: usize,
         fill: impl Fn(&Rdd<'static, T>, usize, &Task) -> Result<Vec<B>> + Send + Sync + 'static,
     ) -> Self {
+        let may_refill = parent.env.data_set || readers == 1;
         let (op, parent) = (parent.op.0.clone(), parent.unbound());
         let fill: Fill = Box::new(move |m, task| {
             let mut buckets: Vec<AnyBucket> = Vec::with_capacity(readers);
@@ -54,7 +57,7 @@ impl<B: Send + 'static> Exchange<B> {
             }
             Ok(buckets)
         });
-        Exchange(AnyExchange::new(op, readers, fill), PhantomData)
+        Exchange(AnyExchange::new(op, readers, fill, may_refill), PhantomData)
     }
 
     pub(crate) fn peek(&self, each: &mut dyn FnMut(&B)) {
@@ -76,7 +79,7 @@ impl AnyExchange {
         vec![self.clone()]
     }
 
-    fn new(parent: Arc<dyn AnyCompute>, readers: usize, fill: Fill) -> Arc<Self> {
+    fn new(parent: Arc<dyn AnyCompute>, readers: usize, fill: Fill, may_refill: bool) -> Arc<Self> {
         let tasks = parent.partitions();
         let empty = || Mutex::new((0..tasks).map(|_| None).collect());
         Arc::new(AnyExchange {
@@ -84,6 +87,7 @@ impl AnyExchange {
             fill,
             buckets: (0..readers).map(|_| empty()).collect(),
             skipped: (0..tasks).map(|_| AtomicBool::new(false)).collect(),
+            may_refill,
             done: AtomicBool::new(false),
         })
     }
@@ -135,7 +139,7 @@ impl AnyExchange {
 
     /// Returns whether the buckets can be recomputed after a reader took them.
     pub(crate) fn repeatable(&self) -> bool {
-        self.parent.repeatable()
+        self.may_refill && self.parent.repeatable()
     }
 
     fn lock(&self, r: usize) -> MutexGuard<'_, Vec<Option<AnyBucket>>> {
