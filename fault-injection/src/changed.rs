@@ -86,8 +86,7 @@ pub(crate) fn program_changed() -> Fault {
             let gracefully = scene.dice.below(2) == 0;
             run(scene, &setup, gracefully)?;
             let before = AS_BEFORE.program(&AS_BEFORE, &setup);
-            let replayed = if gracefully { [].into() } else { ["lines"].into() };
-            let found = Found { before, replays: !gracefully, replayed, ..Found::default() };
+            let found = Found { before, has_committed: !gracefully, ..Found::default() };
             let changes: Vec<Change> = CHANGES.into_iter().filter(|change| goes_on(change, &found) == wanted).collect();
             let change = *scene.dice.one_of(&changes);
             let changed = change.setup(&AS_BEFORE, &setup);

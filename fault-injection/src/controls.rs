@@ -197,6 +197,8 @@ fn manifests_are_whole(directory: &Path) -> Result<()> {
 
 fn cleaning(rule: &str, seed: u64) -> Result<()> {
     let (mut world, mut lineage) = files(Pipeline::Files, rule, seed)?;
+    // Otherwise the second start would publish a checkpoint that needs nothing of the first one's segment.
+    lineage.setup_mut().replays = true;
     // A few batches after the newest checkpoint of this process are committed.
     kill_at(&mut lineage, &mut world, Point::new("after-commit", 8), "")?;
     kill_at(&mut lineage, &mut world, Point::new("log-segment-deleted", 1), "")?;
@@ -217,6 +219,7 @@ fn float_sums(rule: &str, seed: u64) -> Result<()> {
     lineage.setup_mut().batch_limit_bytes = 2000;
     lineage.setup_mut().checkpoint_every = 1_000_000;
     lineage.setup_mut().saves_changes = false;
+    lineage.setup_mut().replays = true;
     for _ in 0..4 {
         // A digest that does not match stops the process with an error.
         kill_at(&mut lineage, &mut world, Point::new("after-commit", 3), "")?;

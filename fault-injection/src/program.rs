@@ -98,14 +98,6 @@ impl Program {
             ..self.clone()
         }
     }
-
-    /// Returns whether the graph is the same: named parts, their kinds, and their order. Types of state do not matter.
-    fn has_graph_of(&self, other: &Program) -> bool {
-        let operators = |program: &Program| -> Vec<(Name, &str)> {
-            program.operators.iter().map(|(name, operator)| (*name, operator.kind)).collect()
-        };
-        self.sources == other.sources && self.sinks == other.sinks && operators(self) == operators(other)
-    }
 }
 
 /// What a start finds.
@@ -117,13 +109,9 @@ pub struct Found {
     pub left_out: BTreeSet<Name>,
     /// Whether no batch was planned yet, so that no source has a position.
     pub untouched: bool,
-    /// Whether some sink of the program has committed batches after the newest checkpoint.
-    pub replays: bool,
-    /// Whether all of them have.
-    pub all_replay: bool,
-    /// Sources with records in such batches.
-    pub replayed: BTreeSet<Name>,
-    /// Sources with records in planned batches that not all sinks have committed.
+    /// Whether a sink of the program has committed batches after the newest checkpoint.
+    pub has_committed: bool,
+    /// Sources with records in planned batches that no sink has committed.
     pub planned: BTreeSet<Name>,
     /// Sources with acknowledged records that no batch has taken.
     pub waiting: BTreeSet<Name>,
@@ -164,8 +152,6 @@ pub enum Refusal {
     Type,
     /// A missing sink may not have committed what the others have.
     Sink,
-    /// The graph has changed, and batches must be replayed.
-    Replay,
 }
 
 impl Refusal {
@@ -182,7 +168,6 @@ impl Refusal {
             Refusal::State => "is not in the program any more",
             Refusal::Type => "the code now wants",
             Refusal::Sink => "may not have committed up to",
-            Refusal::Replay => "the program was changed while batches",
         }
     }
 }
@@ -218,11 +203,8 @@ pub fn expected(found: &Found, now: &Program) -> Expected {
             None => reasons.extend((!now.removed.contains(name)).then_some(Refusal::State)),
         }
     }
-    if found.replays && !now.accepted && !before.has_graph_of(now) {
-        reasons.insert(Refusal::Replay);
-    }
     let is_gone = |sink: &&Name| !now.sinks.contains_key(*sink) && !now.removed.contains(*sink);
-    if found.all_replay && before.sinks.keys().any(|sink| is_gone(&sink)) {
+    if found.has_committed && before.sinks.keys().any(|sink| is_gone(&sink)) {
         reasons.insert(Refusal::Sink);
     }
     if !reasons.is_empty() {
@@ -243,7 +225,7 @@ fn of_sources(found: &Found, before: &Program, places: &BTreeSet<Name>, now: &Pr
     if new_names(&found.waiting).iter().any(gone) {
         reasons.insert(Refusal::Waiting);
     }
-    if new_names(&found.planned).iter().any(gone) || !now.accepted && new_names(&found.replayed).iter().any(gone) {
+    if new_names(&found.planned).iter().any(gone) {
         reasons.insert(Refusal::Planned);
     }
     for place in places.iter().filter(|name| gone(name)) {

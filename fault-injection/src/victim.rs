@@ -87,6 +87,8 @@ pub struct Setup {
     pub graph_version: u32,
     /// Whether changes are saved between full checkpoints.
     pub saves_changes: bool,
+    /// Whether committed batches are computed again, as in a cluster.
+    pub replays: bool,
     /// Whether batches without input are planned too.
     pub needs_every_batch: bool,
     /// Memory of the context. `None` for the default.
@@ -206,6 +208,7 @@ impl Setup {
             program_version: 0,
             graph_version: 0,
             saves_changes: true,
+            replays: false,
             needs_every_batch: false,
             memory_bytes: None,
             names: BTreeMap::new(),
@@ -276,6 +279,7 @@ fn run(setup: &Setup) -> millpond::Result<()> {
             log: Some(Box::new(|log| Arc::new(BrokenLog::new(log)))),
             // Victims have little to do, so their changes are saved more often than those of a service.
             unsaved_limit: Some(if setup.saves_changes { Duration::from_millis(20) } else { Duration::MAX }),
+            replays: setup.replays,
             ..TestHooks::default()
         });
     if setup.pipeline == Pipeline::FilesInMemory {

@@ -387,10 +387,6 @@ fn et20_another_bound_does_not_take_the_watermark_back() {
     let running = start(seconds(0)).expect("it starts");
     bench.tick(&running);
     running.stop().expect("it stops");
-    // The replay of the first batch would leave its window open.
-    let refused = start(seconds(10)).expect_err("the program changed");
-    assert_eq!(refused.kind(), ErrorKind::Configuration, "{refused}");
-    start(seconds(0)).and_then(|running| running.stop_gracefully()).expect("it stops with a checkpoint");
     [vec![15_000, 29_000], vec![30_000]].into_iter().for_each(|batch| queue.push(batch));
     let running = start(seconds(10)).expect("it starts");
     bench.tick(&running);

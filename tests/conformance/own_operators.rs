@@ -13,7 +13,7 @@ fn long_words(words: DStream<'_, String>, shortest: usize) -> DStream<'_, String
 
 #[test]
 fn h17_a_description_that_has_changed_while_batches_are_to_be_replayed_is_named() {
-    let bench = Bench::new();
+    let bench = Bench::replaying();
     let queue = queue_of(words("a, bb, ccc | dddd"));
     let start = |shortest: usize| -> millpond::Result<Running> {
         let context = bench.builder().open(|graph| {

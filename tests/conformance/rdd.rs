@@ -76,7 +76,7 @@ fn a_stream_is_joined_with_a_data_set_that_is_computed_once() {
 
 #[test]
 fn h17_a_data_set_that_has_changed_while_batches_are_to_be_replayed_is_named() {
-    let bench = Bench::new();
+    let bench = Bench::replaying();
     let limits = bench.directory.path().join("limits.txt");
     fs::write(&limits, "2\n").expect("written");
     let queue = queue_of(vec![vec![1_u64, 2, 3], vec![4]]);
@@ -109,7 +109,7 @@ fn h17_a_data_set_that_has_changed_while_batches_are_to_be_replayed_is_named() {
 
 #[test]
 fn h17_a_broadcast_value_that_has_changed_while_batches_are_to_be_replayed_is_named() {
-    let bench = Bench::new();
+    let bench = Bench::replaying();
     let queue = queue_of(vec![vec![1_u64, 2, 3], vec![4]]);
     let open = |factor: u64| {
         let opened = bench.builder().open(|graph| {

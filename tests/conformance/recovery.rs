@@ -168,7 +168,7 @@ type Calls = Arc<Mutex<Vec<(&'static str, Instant)>>>;
 
 #[test]
 fn an_overdue_plan_waits_for_the_replay_and_then_a_moment_for_its_records() {
-    let (bench, queue) = (Bench::new(), queue_of(vec![vec![1_u64], vec![2]]));
+    let (bench, queue) = (Bench::replaying(), queue_of(vec![vec![1_u64], vec![2]]));
     let start = |calls: Calls| {
         let context = bench.builder().checkpoint_interval(seconds(60)).open(|graph| {
             let plans = calls.clone();

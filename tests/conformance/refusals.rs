@@ -139,8 +139,8 @@ fn h3_a_sink_that_lost_its_cursor_is_refused() {
 }
 
 #[test]
-fn a_pipeline_that_is_not_deterministic_is_found_at_recovery() {
-    let bench = Bench::new();
+fn a_pipeline_that_is_not_deterministic_is_found_in_a_replay() {
+    let bench = Bench::replaying();
     let queue = queue_of(vec![vec![1_i64], vec![2]]);
     let random = Arc::new(AtomicU64::new(0));
     let open = || {
@@ -163,8 +163,8 @@ fn a_pipeline_that_is_not_deterministic_is_found_at_recovery() {
 }
 
 #[test]
-fn h12_a_changed_program_needs_a_graceful_stop_or_the_operators_word() {
-    let bench = Bench::new();
+fn h12_a_changed_program_that_must_replay_needs_a_graceful_stop_or_the_operators_word() {
+    let bench = Bench::replaying();
     let queue = queue_of(vec![vec![1_i64], vec![2]]);
     let program = |builder: millpond::Builder, factor: i64, name: &'static str| {
         let queue = queue.clone();

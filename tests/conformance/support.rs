@@ -5,6 +5,7 @@ use std::time::{Duration, Instant};
 
 use millpond::source::{Queue, QueueSource};
 use millpond::{BatchTime, Builder, DStream, Graph, Result, Running, StreamingContext};
+use millpond_engine::testing::TestHooks;
 use millpond_testkit::{Collection, ManualClock};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
@@ -17,6 +18,7 @@ pub(crate) struct Bench {
     pub(crate) clock: Arc<ManualClock>,
     pub(crate) directory: TempDir,
     pub(crate) collection: Collection,
+    pub(crate) replays: bool,
 }
 
 impl Bench {
@@ -25,7 +27,13 @@ impl Bench {
             clock: Arc::new(ManualClock::at_ms(0)),
             directory: tempfile::tempdir().expect("a temporary directory"),
             collection: Collection::new(),
+            replays: false,
         }
+    }
+
+    /// Returns one whose starts compute committed batches again, as those of a cluster task do.
+    pub(crate) fn replaying() -> Self {
+        Bench { replays: true, ..Bench::new() }
     }
 
     pub(crate) fn builder(&self) -> Builder {
@@ -34,6 +42,7 @@ impl Bench {
             .clock(self.clock.clone())
             .verify_in_background(false)
             .threads(2)
+            .test_hooks(TestHooks { replays: self.replays, ..TestHooks::default() })
     }
 
     /// Opens and starts a pipeline.

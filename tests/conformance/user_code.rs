@@ -269,7 +269,9 @@ impl World {
             faults.push(fault.clone());
             faults.len() - 1
         };
-        let bench = Bench { directory: directory(), ..Bench::new() };
+        // With results, the recovery saves the state that these have failed to save.
+        let replays = matches!(place, Place::Freeze | Place::Evict);
+        let bench = Bench { directory: directory(), replays, ..Bench::new() };
         let files = bench.directory.path().join("files");
         std::fs::create_dir(&files).expect("made");
         std::fs::write(files.join("one"), "1000000\n").expect("written");

@@ -123,7 +123,7 @@ fn the_oldest_checkpoint_stays_until_the_verification_after_a_start_has_ended() 
         let (pusher, source) = millpond::source::channel::<String>();
         let builder = StreamingContext::builder("kept").directory(place.path().join("pond")).clock(clock.clone());
         let builder = builder.batch_interval(milliseconds(100)).checkpoint_interval(checkpoint_interval);
-        let hooks = TestHooks { unsaved_limit: Some(Duration::MAX), ..TestHooks::default() };
+        let hooks = TestHooks { unsaved_limit: Some(Duration::MAX), replays: true, ..TestHooks::default() };
         let context = builder.retained_checkpoints(1).test_hooks(hooks).open(|graph| {
             graph.source("in", source).sink("out", FileSink::text(place.path().join("out")));
             Ok(())
@@ -161,6 +161,7 @@ fn a_log_that_has_lost_its_beginning_is_refused_and_no_batch_is_left_out_of_a_re
     // Three more segments with plans, all of which must be replayed.
     lineage.setup_mut().checkpoint_every = 1_000_000;
     lineage.setup_mut().saves_changes = false;
+    lineage.setup_mut().replays = true;
     for _ in 0..3 {
         kill_at(&mut lineage, &mut world, Point { name: "plan-synced", hit: 6 }, "").unwrap();
     }

@@ -98,11 +98,11 @@ fn h12_a_changed_program_killed_before_its_first_checkpoint_is_not_locked_out() 
     for hit in [10, 5, 1] {
         kill_at(&mut lineage, &mut world, Point { name: "after-commit", hit }, "").unwrap();
     }
-    // The old program cannot start while batches of the new one must be replayed.
+    // The old program cannot know whether the sink that it lacks has all batches.
     lineage.setup_mut().pipeline = Pipeline::Files;
     let mut process = lineage.start("").unwrap();
     assert_eq!(process.wait(LIMIT).unwrap(), Ended::Failed, "{}", process.said());
-    assert!(process.said().contains("the program was changed while batches"), "{}", process.said());
+    assert!(process.said().contains("sink `second` is not in the program any more"), "{}", process.said());
     lineage.setup_mut().pipeline = Pipeline::TwoFileSinks;
     lineage.finish(&mut world).unwrap();
 }
@@ -111,6 +111,7 @@ fn h12_a_changed_program_killed_before_its_first_checkpoint_is_not_locked_out() 
 fn h13_sums_of_floating_point_numbers_are_the_same_in_a_replay_whatever_the_number_of_threads() {
     let mut world = Files::new(Pipeline::FloatSums, 55).unwrap();
     let mut lineage = Lineage::new(world.setup());
+    lineage.setup_mut().replays = true;
     // Batches with many partitions, all of which are replayed.
     lineage.setup_mut().batch_limit_bytes = 2000;
     lineage.setup_mut().checkpoint_every = 1_000_000;

@@ -72,7 +72,6 @@ pub const NAMES: &[(&str, &str)] = &[
     ("break-directory-not-synced", "the directories of the log and of the file sink are not synced"),
     ("break-plan-not-logged", "batches are computed and committed without a durable plan"),
     ("break-answers-not-logged", "batches are committed without durable answers"),
-    ("break-void-result-applied", "a recovery applies results that no sink has committed"),
     ("break-state-before-plan", "batches are computed and committed before their plan is durable"),
     ("break-acknowledged-before-sync", "received records are acknowledged before they are durable"),
     ("break-checkpoint-before-commit", "checkpoints do not wait for the sinks, because these report commits too early"),

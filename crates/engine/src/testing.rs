@@ -34,15 +34,21 @@ pub struct TestHooks {
     /// How long batches may compute before their changes are saved. Default: 100 ms. With zero, each batch is
     /// saved.
     pub unsaved_limit: Option<Duration>,
+    /// Logs and applies no results, so that a start computes committed batches again, as the task of a cluster does.
+    pub replays: bool,
 }
 
 impl std::fmt::Debug for TestHooks {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        let TestHooks { feed, sinks, log, full_disk_wait, unsaved_limit } = self;
+        let TestHooks { feed, sinks, log, full_disk_wait, unsaved_limit, replays } = self;
         let (feed, sinks, log) = (feed.is_some(), sinks.is_some(), log.is_some());
         let mut fields = f.debug_struct("TestHooks");
         fields.field("feed", &feed).field("sinks", &sinks).field("log", &log);
-        fields.field("full_disk_wait", full_disk_wait).field("unsaved_limit", unsaved_limit).finish()
+        fields
+            .field("full_disk_wait", full_disk_wait)
+            .field("unsaved_limit", unsaved_limit)
+            .field("replays", replays)
+            .finish()
     }
 }
 

@@ -135,3 +135,55 @@ impl StateStore {
         layout(lock(&self.inner.operators).stored.values())
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use std::sync::{Arc, Mutex};
+
+    use crate::hash::{key_hash, shard_of};
+    use crate::{OperatorSpec, Snapshot, StateStore, StoreOptions, on_this_thread};
+
+    #[test]
+    fn logged_changes_have_their_documented_bytes_and_lead_from_a_snapshot_to_the_newest_state() {
+        let (place, snapshots) = (tempfile::tempdir().unwrap(), Arc::new(crate::MemorySnapshotStore::default()));
+        let options = StoreOptions { partitions: 1, ..StoreOptions::default() };
+        let (spec, chunks) = (|| OperatorSpec::<u8>::new("n", "test"), Arc::new(Mutex::new(Vec::new())));
+        let store = StateStore::open(place.path(), None, options.clone()).unwrap();
+        let (operator, log) = (store.operator(spec()).unwrap(), chunks.clone());
+        store.write_behind(store.freeze(1, &on_this_thread).unwrap()).unwrap();
+        store.checkpoint(1, &*snapshots, Vec::new()).unwrap();
+        store.log_changes(Arc::new(move |parts| log.lock().unwrap().push(parts.concat())));
+        for (key, value, succeeds) in [
+            (b"a", Some(1), true),
+            (b"b", Some(2), true),
+            (b"a", Some(3), true),
+            (b"b", None, true),
+            (b"a", Some(4), false),
+        ] {
+            let mut partition = operator.partition(0);
+            let slot = partition.slot(key_hash(key), key);
+            partition.put(slot, value);
+            if succeeds {
+                partition.commit_task().unwrap();
+            }
+        }
+        store.end_changes();
+        drop((operator, store));
+
+        let (chunks, shard) = (chunks.lock().unwrap(), |key| shard_of(key_hash(key), options.shards).to_be_bytes());
+        assert_eq!(chunks[0], [&b"\x01\x01\0\0\0n\x03\x03"[..], &shard(b"a"), b"a\x01\x01\x01"].concat());
+        assert_eq!(chunks[3], [&b"\x01\x01\0\0\0n\x03\0"[..], &shard(b"b"), b"b"].concat());
+        assert_eq!(chunks[4], b"\x02\x01\0\0\0n\x01\0\0\0\0\0\0\0\0\0\0\0");
+        let snapshot = Snapshot::newest(snapshots).unwrap().snapshot;
+        let store = StateStore::open(place.path(), snapshot.as_ref(), options.clone()).unwrap();
+        let mut applying = store.apply().unwrap();
+        assert!(applying.add(&chunks[0][..chunks[0].len() - 1]).is_err());
+        chunks.iter().for_each(|chunk| applying.add(chunk).unwrap());
+        applying.finish(2).unwrap();
+        let operator = store.operator(spec()).unwrap();
+        let mut partition = operator.partition(0);
+        let slots = [b"a", b"b"].map(|key| partition.slot(key_hash(key), key));
+        partition.load_misses().unwrap();
+        assert_eq!((slots.map(|slot| partition.get(slot).copied()), operator.keys()), ([Some(3), None], 1));
+    }
+}

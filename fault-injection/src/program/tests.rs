@@ -20,9 +20,9 @@ fn settled() -> Found {
     Found { before: program(), ..Found::default() }
 }
 
-/// The situation after a crash: sinks have committed batches that must be replayed.
+/// The situation after a crash: sinks have committed batches after the checkpoint.
 fn crashed() -> Found {
-    Found { replays: true, replayed: ["lines"].into(), ..settled() }
+    Found { has_committed: true, ..settled() }
 }
 
 fn outcome(found: &Found, change: impl FnOnce(&mut Program)) -> Expected {
@@ -141,20 +141,11 @@ fn nothing_is_lost_unless_it_is_named() {
 }
 
 #[test]
-fn another_graph_is_refused_while_batches_have_to_be_replayed_unless_it_is_accepted() {
-    assert_eq!(outcome(&crashed(), more_sinks), refused([Refusal::Replay]));
-    assert_eq!(outcome(&crashed(), |now| now.sources.reverse()), refused([Refusal::Replay]));
+fn another_graph_continues_after_a_crash_unless_a_sink_is_gone_without_a_word() {
+    assert_eq!(outcome(&crashed(), more_sinks), anew([]));
+    assert_eq!(outcome(&crashed(), |now| now.sources.reverse()), anew([]));
     assert_eq!(outcome(&crashed(), |now| now.interval_ms = 500), anew([]));
-    let accepted = |now: &mut Program| {
-        more_sinks(now);
-        now.accepted = true;
-    };
-    assert_eq!(outcome(&crashed(), accepted), anew([]));
-    let fewer = |now: &mut Program| {
-        fewer_sinks(now);
-        now.accepted = true;
-    };
-    assert_eq!(outcome(&Found { all_replay: true, ..crashed() }, fewer), refused([Refusal::Sink]));
+    assert_eq!(outcome(&crashed(), fewer_sinks), refused([Refusal::Sink]));
 }
 
 #[test]

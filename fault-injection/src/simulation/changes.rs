@@ -19,7 +19,7 @@ use crate::program::{Expected, Found, Name, Program, expected};
 pub(super) struct Awaited {
     /// The expected outcome.
     expected: Expected,
-    /// S at the start.
+    /// The newest batch that a sink had committed at the start. The new program continues after it.
     snapshot_ms: u64,
     /// P at the start.
     planned_ms: u64,
@@ -49,7 +49,8 @@ impl World {
                 _ => {}
             }
         }
-        let (found, planned_ms) = self.found()?;
+        let snapshot_ms = self.decided_ms();
+        let (found, planned_ms) = self.found(snapshot_ms)?;
         // A stop may have withdrawn the plans of an earlier program.
         self.lives.iter_mut().for_each(|life| life.planned_ms = life.planned_ms.min(planned_ms));
         let expected = expected(&found, &self.program);
@@ -59,7 +60,6 @@ impl World {
             self.scheduler.note(|| format!("now it is {program:?}"));
             self.scheduler.note(|| format!("found {found:?}, so expected {expected:?}"));
         }
-        let snapshot_ms = snapshot_ms(&self.home.pond).unwrap_or_default();
         self.awaited = Some(Awaited { expected, snapshot_ms, planned_ms, published: self.scheduler.published() });
         Ok(())
     }
@@ -72,20 +72,20 @@ impl World {
         }
     }
 
+    /// Returns the newest batch that a sink of both the former and the next program has committed, and at least S.
+    fn decided_ms(&self) -> u64 {
+        let counts = |sink: &Name| self.program.sinks.contains_key(*sink) && self.counted.contains(*sink);
+        let committed = self.cursors().into_iter().filter(|(sink, _)| counts(sink)).map(|(_, at_ms)| at_ms);
+        committed.chain(snapshot_ms(&self.home.pond)).max().unwrap_or_default()
+    }
+
     /// Returns what the start will find according to disk, log and sinks, and P.
-    fn found(&self) -> Result<(Found, u64), String> {
+    fn found(&self, committed_ms: u64) -> Result<(Found, u64), String> {
         // A new type of state appears in later checkpoints; it does not cause one.
         let before = Program { operators: self.written.1.clone(), ..self.stored.clone() };
         let mut found = Found { before, left_out: self.left_out.clone(), ..Found::default() };
         let Some(snapshot_ms) = snapshot_ms(&self.home.pond) else { return Ok((found, 0)) };
-        let cursors = self.cursors();
-        let counted = |sink: &&Name| self.program.sinks.contains_key(*sink) && self.counted.contains(*sink);
-        let newest = cursors.iter().filter(|(sink, _)| counted(sink)).map(|(_, at_ms)| *at_ms).max();
-        let is_new = self.program.sinks.keys().any(|sink| !self.counted.contains(sink));
-        let oldest = cursors.iter().filter(|(sink, _)| counted(sink)).map(|(_, at_ms)| *at_ms).min();
-        let committed_ms = oldest.filter(|_| !is_new).unwrap_or(snapshot_ms);
-        found.replays = newest.is_some_and(|newest| newest > snapshot_ms);
-        found.all_replay = committed_ms > snapshot_ms;
+        found.has_committed = committed_ms > snapshot_ms;
 
         let log = LocalBatchLog::on(Arc::new(self.home.disk.image()), Path::new("/log"), log_options());
         found.untouched = self.zero_ms == Some(snapshot_ms);
@@ -117,10 +117,9 @@ impl World {
                     planned_ms = plan.last.as_ms();
                     found.untouched = false;
                     found.stretched |= plan.first < plan.last;
-                    let is_planned = plan.last.as_ms() > committed_ms;
-                    let sources = if is_planned { &mut found.planned } else { &mut found.replayed };
                     let with_records = plan.sources.iter().filter(|source| source.plan.records > 0);
-                    sources.extend(with_records.map(|source| known(&source.source)));
+                    let uncommitted = with_records.filter(|_| plan.last.as_ms() > committed_ms);
+                    found.planned.extend(uncommitted.map(|source| known(&source.source)));
                 }
                 LogEntry::Run(_) | LogEntry::SinkIntroduced(_) => {}
             }

@@ -128,6 +128,10 @@ impl BatchLog for WatchedLog {
         self.log.end()
     }
 
+    fn block_limit_bytes(&self) -> usize {
+        self.log.block_limit_bytes()
+    }
+
     fn close(&self) -> Result<()> {
         self.log.close()
     }

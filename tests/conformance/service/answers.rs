@@ -142,7 +142,7 @@ fn an_answer_can_come_from_a_look_up_and_a_table() {
 }
 
 #[test]
-fn after_a_kill_a_program_that_would_answer_differently_is_refused() {
+fn after_a_kill_a_program_that_would_answer_differently_keeps_the_given_answer() {
     for has_sink in [false, true] {
         let app = App::new();
         let life = |factor: u64| {
@@ -156,13 +156,12 @@ fn after_a_kill_a_program_that_would_answer_differently_is_refused() {
             running.stop().and(answer)
         };
         assert_eq!(life(1).unwrap(), 5);
-        assert_has(&life(2).unwrap_err().to_string(), &["in.answers"]);
-        assert_eq!(life(1).unwrap(), 5);
+        assert_eq!(life(2).unwrap(), 5);
     }
 }
 
 #[test]
-fn after_a_kill_a_first_sink_does_not_hide_that_answers_were_given() {
+fn after_a_kill_a_program_with_a_first_sink_keeps_the_answers_that_were_given() {
     let app = App::new();
     let life = |factor: u64, has_sink: bool, (id, amount): (&str, u64)| {
         let (running, asker) = serve(&app, |asked| {
@@ -176,7 +175,7 @@ fn after_a_kill_a_first_sink_does_not_hide_that_answers_were_given() {
     };
     assert_eq!(life(1, false, ("a", 5)).unwrap(), 5);
     for _ in 0..2 {
-        assert_has(&life(2, true, ("a", 5)).unwrap_err().to_string(), &["in.answers"]);
+        assert_eq!(life(2, true, ("a", 5)).unwrap(), 5);
     }
     assert_has(&life(1, false, ("poison", 0)).unwrap_err().to_string(), &["nothing to add"]);
     assert_eq!([("a", 9), ("b", 1)].map(|request| life(1, true, request).unwrap()), [5, 6]);

@@ -133,7 +133,7 @@ fn wrong_limits_and_a_runtime_that_has_shut_down_are_errors_and_no_answers() {
 #[test]
 fn a_replay_with_other_requests_stops_without_a_call() {
     for (name, has_sink) in [("`risk`", true), ("`charge`", true), ("`charge`", false)] {
-        let (bench, server) = (Bench::new(), Server::default());
+        let (bench, server) = (Bench::replaying(), Server::default());
         let pipeline = |pairs: Pairs<'_>, more| {
             let pairs = pairs.map(move |(key, value)| (key, value + more));
             let units = if name == "`risk`" {

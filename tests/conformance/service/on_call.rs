@@ -141,7 +141,7 @@ fn no_record_is_blamed_for_a_failure_of_the_whole_batch() {
 
 #[test]
 fn a_mismatch_is_accepted_once_and_counted() {
-    let bench = Bench::new();
+    let bench = Bench::replaying();
     let pipeline =
         |pairs: Pairs<'_>, rate| sums(pairs.map_values(move |value| value * rate)).sink("out", bench.collection.sink());
     Life::start(&bench, &|pairs| pipeline(pairs, 2)).batch(&[(1, 100)]);

@@ -65,7 +65,7 @@ fn step(name: &str, step: &str, now: u64) -> Result<()> {
         });
     let running = context?.start()?;
     if is_changed {
-        return running.await_termination_for(LIMIT).map(drop);
+        return running.stop_gracefully();
     }
     let receiver = handles.recv_timeout(LIMIT).expect("the receiver starts");
     let plan = |number: u64, fields: &str| {
@@ -95,7 +95,7 @@ fn step(name: &str, step: &str, now: u64) -> Result<()> {
 
 fn program(child: &Child) {
     let [name, what, now] = &child.arguments[..] else { panic!("three arguments") };
-    eprintln!("{}", step(name, what, now.parse().expect("a number")).expect_err("it is killed, or it fails"));
+    step(name, what, now.parse().expect("a number")).expect("it is killed, or it stops");
 }
 
 /// Later releases have today's parser and encoder, so their replays have nothing unusual.
@@ -128,12 +128,13 @@ fn assert_continues(fixture: &Fixture, name: &str) {
 }
 
 #[test]
-fn committed_output_stays_and_only_the_replays_of_this_build_must_be_the_same() {
+fn committed_output_stays_and_a_changed_function_continues_after_it() {
     test(|fixture| {
         for name in applications(fixture) {
             assert_continues(fixture, name);
-            let log = fixture.run_with_log(Ending::Stopped, &[name, "changed", "6"]);
-            assert!(log.contains("not deterministic"), "{name}: {log}");
+            let before = committed(&fixture.path(name));
+            fixture.run(Ending::Stopped, &[name, "changed", "6"]);
+            assert_eq!(committed(&fixture.path(name)), before);
         }
     });
 }

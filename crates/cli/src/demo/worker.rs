@@ -28,6 +28,8 @@ pub(crate) struct WorkerOptions {
     directory: PathBuf,
     #[arg(long)]
     batch_bytes: u64,
+    #[arg(long, default_value_t = 2)]
+    retained_checkpoints: usize,
 }
 
 /// Runs the word count, from files to files, until SIGTERM.
@@ -39,6 +41,7 @@ pub(crate) fn work(options: WorkerOptions) -> Result<ExitCode> {
         .directory(options.directory)
         .batch_interval(milliseconds(BATCH_MS))
         .checkpoint_interval(milliseconds(BATCH_MS) * CHECKPOINT_EVERY)
+        .retained_checkpoints(options.retained_checkpoints)
         .log_segment_bytes(1 << 20)
         .open(|graph| {
             let files = FileSource::directory(&options.input);

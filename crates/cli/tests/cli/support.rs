@@ -114,7 +114,7 @@ impl Pond {
 
     /// Starts the application.
     pub(crate) fn start(&self) -> Application {
-        let mut command = command(["demo-worker", "--batch-bytes", "4096"]);
+        let mut command = command(["demo-worker", "--batch-bytes", "4096", "--retained-checkpoints", "10"]);
         command
             .arg("--input")
             .arg(self.input())

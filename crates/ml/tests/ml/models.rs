@@ -169,12 +169,13 @@ fn ml4_random_numbers_are_the_published_ones_of_splitmix64() {
 }
 
 #[test]
-fn ml4_another_seed_is_a_changed_program() {
+fn ml4_another_seed_continues_from_the_committed_model_after_a_crash() {
     let starts = AtomicU64::new(1);
     let (queue, mut pond) = pond(1, move || Sum::Noisy { seed: starts.fetch_add(1, Ordering::Relaxed) });
     queue.push(vec![1.0]);
-    let error = pond.tick().crash().start().unwrap_err().to_string();
-    assert!(error.contains("seed 1") && error.contains("seed 2"), "{error}");
+    let committed = live(pond.tick());
+    pond.crash().start().unwrap();
+    assert_eq!(live(&pond), committed);
 }
 
 #[test]

@@ -16,6 +16,7 @@ use millpond_connector::time::BatchTime;
 /// Pieces and seals are logged as blocks of this source. No real one has a slash in its name.
 pub(crate) const SOURCE: &str = "/results";
 const VERSION: u8 = 1;
+/// Maximum size of a piece. A log with small segments gets smaller ones.
 const PIECE_BYTES: usize = 256 << 10;
 
 /// The kinds of entries.
@@ -168,6 +169,7 @@ impl Series {
 pub(crate) struct OpenResult {
     pub(crate) batch: BatchTime,
     log: Arc<dyn BatchLog>,
+    piece_bytes: usize,
     open: Mutex<Open>,
 }
 
@@ -181,8 +183,14 @@ struct Open {
 
 impl OpenResult {
     pub(crate) fn new(batch: BatchTime, log: Arc<dyn BatchLog>) -> Arc<Self> {
-        let (report, outcomes) = channel();
-        Arc::new(OpenResult { batch, log, open: Mutex::new(Open { rest: Vec::new(), pieces: 0, report, outcomes }) })
+        // The other half is room for the seal.
+        let ((report, outcomes), piece_bytes) = (channel(), PIECE_BYTES.min(log.block_limit_bytes() / 2));
+        Arc::new(OpenResult {
+            batch,
+            log,
+            piece_bytes,
+            open: Mutex::new(Open { rest: Vec::new(), pieces: 0, report, outcomes }),
+        })
     }
 
     fn lock(&self) -> MutexGuard<'_, Open> {
@@ -192,7 +200,7 @@ impl OpenResult {
     /// Returns the size of the sections so far.
     pub(crate) fn bytes(&self) -> u64 {
         let open = self.lock();
-        (open.pieces * PIECE_BYTES + open.rest.len()) as u64
+        (open.pieces * self.piece_bytes + open.rest.len()) as u64
     }
 
     pub(crate) fn add_changes(&self, parts: &[&[u8]]) {
@@ -210,7 +218,7 @@ impl OpenResult {
         let size = parts.iter().map(|part| part.len() as u64).sum::<u64>().to_le_bytes();
         let open = &mut *self.lock();
         for mut part in [&[kind][..], &size].into_iter().chain(parts.iter().copied()) {
-            while let Some(fitting) = part.split_off(..PIECE_BYTES - open.rest.len()) {
+            while let Some(fitting) = part.split_off(..self.piece_bytes - open.rest.len()) {
                 let (mut piece, report) = (begin_entry(PIECE, self.batch, open.pieces), open.report.clone());
                 piece.rest(&open.rest);
                 piece.rest(fitting);
@@ -233,5 +241,65 @@ impl OpenResult {
         entries.sort();
         entries.push(at);
         Ok(Sealed { seal, entries })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use millpond_connector::log::MemoryBatchLog;
+
+    use super::*;
+
+    fn found(entries: &[(BlockId, Vec<u8>)]) -> Vec<Sealed> {
+        let mut series = Series::default();
+        entries.iter().filter_map(|(at, payload)| series.add(*at, payload).unwrap()).map(|found| found.1).collect()
+    }
+
+    #[test]
+    fn a_result_counts_only_with_all_its_pieces_and_its_seal() {
+        let log = Arc::new(MemoryBatchLog::new());
+        let (open, chunk) = (OpenResult::new(BatchTime::from_ms(7), log.clone()), vec![3; 2 * PIECE_BYTES]);
+        open.add_changes(&[&chunk, b"end"]);
+        open.seal(Seal::default(), |entry| log.append(entry)).unwrap();
+        let mut entries = Vec::new();
+        let mut keep = |at, entry| {
+            entries.extend(if let LogEntry::Block(block) = entry { Some((at, block.payload)) } else { None });
+            Ok(())
+        };
+        log.recover(&mut keep).unwrap();
+        let mut read = Vec::new();
+        let each = |section: Section<'_>| {
+            read.extend(if let Section::Changes(chunk) = section { Some(chunk.to_vec()) } else { None });
+            Ok(())
+        };
+        found(&entries)[0].read(&*log, each).unwrap();
+        assert_eq!((entries.len(), read), (3, vec![[&chunk[..], b"end"].concat()]));
+        for lost in 0..3 {
+            assert!(found(&[&entries[..lost], &entries[lost + 1..]].concat()).is_empty(), "{lost}");
+        }
+    }
+
+    #[test]
+    fn a_seal_of_version_1_can_be_read_and_is_written_so() {
+        let number = |number: u64| number.to_le_bytes().to_vec();
+        let head = [vec![1, 2], number(7), number(0), number(11), number(12), number(5)];
+        let accumulators = [b"\x01\0\0\0\x01\0\0\0a".to_vec(), number(u64::MAX)];
+        let outputs = [b"\x01\0\0\0\x03\0\0\0out".to_vec(), number(13), number(2), vec![1]];
+        let stored = [&head[..], &accumulators, &outputs, &[vec![1], number(4), b"rows".to_vec()]].concat().concat();
+        let seal = Seal {
+            plans: 11,
+            layout: 12,
+            delivered: BatchTime::from_ms(5),
+            accumulators: [("a".into(), -1)].into(),
+            outputs: [("out".into(), (Digest { sum: 13, count: 2 }, true))].into(),
+        };
+        assert_eq!(decode(&stored).unwrap().2.as_ref(), Some(&seal));
+        let open = OpenResult::new(BatchTime::from_ms(7), Arc::new(MemoryBatchLog::new()));
+        open.add_changes(&[b"rows"]);
+        let check = |entry: &LogEntry| {
+            assert!(matches!(entry, LogEntry::Block(block) if block.payload == stored));
+            Ok(BlockId([0; 16]))
+        };
+        open.seal(seal, check).unwrap();
     }
 }

@@ -63,6 +63,8 @@ pub(crate) struct Settings {
     pub(crate) full_disk_wait: Option<Duration>,
     /// How long batches may compute before their changes are saved. A restart computes the others again.
     pub(crate) unsaved_limit: Duration,
+    /// A test wants committed batches to be computed again.
+    pub(crate) replays: bool,
 }
 
 impl Settings {
@@ -97,6 +99,7 @@ impl Settings {
             state_backend: StateBackend::default(),
             full_disk_wait: None,
             unsaved_limit: Duration::from_millis(100),
+            replays: false,
         }
     }
 

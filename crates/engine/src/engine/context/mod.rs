@@ -129,6 +129,7 @@ impl Builder {
         // The directory of a task is a cache, and another machine may have room for it.
         let has_limit = resources.storage.is_some() || !resources.waits(&settings);
         settings.full_disk_wait = hooks.full_disk_wait.or(has_limit.then_some(FULL_DISK_WAIT));
+        settings.replays = hooks.replays;
         settings.unsaved_limit = hooks.unsaved_limit.unwrap_or(settings.unsaved_limit);
         let (storage, predecessor) = (resources.storage.as_ref(), resources.predecessor.as_deref());
         let mut parts = described(&mut settings, &incidents, storage, Replace::of(hooks), describe)?;

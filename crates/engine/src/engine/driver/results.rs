@@ -5,7 +5,6 @@
 
 use std::sync::Arc;
 
-use millpond_connector::controls;
 use millpond_connector::error::Result;
 use millpond_connector::log::BatchPlan;
 use millpond_connector::sink::{Cursor, Digest, Records};
@@ -37,7 +36,7 @@ fn output_of(sealed: Option<&Sealed>, sink: &str) -> (Digest, bool) {
 
 impl Driver {
     pub(super) fn logs_results(&self) -> bool {
-        self.member.is_none()
+        self.member.is_none() && !self.settings.replays
     }
 
     pub(super) fn begin_result(&mut self, batch: BatchTime) {
@@ -114,8 +113,7 @@ impl Driver {
         let (snapshot, plans) = (self.journal.manifest.batch, &self.journal.plans);
         let cursors = self.outputs.sinks.iter().filter(|sink| sink.introduced).filter_map(|sink| sink.cursor.as_ref());
         let by_log = plans.newest_sealed().unwrap_or(snapshot).max(self.machine.reached);
-        let decided =
-            cursors.map(|cursor| cursor.batch).max().filter(|_| !controls::broken("break-void-result-applied"));
+        let decided = cursors.map(|cursor| cursor.batch).max();
         let newest = plans.newest_sealed().and_then(|batch| plans.result(batch));
         let delivered = newest.map_or(snapshot, |sealed| sealed.seal.delivered).max(self.machine.reached);
         let mut settled = snapshot;
