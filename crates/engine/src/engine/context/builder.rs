@@ -197,7 +197,7 @@ impl<C> Builder<C> {
         self
     }
 
-    /// Number of checkpoints to keep. Default: 10. If the newest one is corrupt, a restart uses an older one.
+    /// Number of checkpoints to keep. Default: 2. If the newest one is corrupt, a restart uses an older one.
     ///
     /// ```
     /// # use millpond::StreamingContext;
