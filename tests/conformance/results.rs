@@ -1,4 +1,4 @@
-//! What is committed is not computed again: the hard cases NC2 to NC9 of docs/cases.md.
+//! What is committed is not computed again: the hard cases of results in docs/cases.md.
 
 use std::collections::BTreeMap;
 use std::hash::{BuildHasher, RandomState};

@@ -12,6 +12,8 @@ const EVENT_TIME: &str = "ET";
 const CLUSTER: &str = "CL";
 /// Hard cases of machine learning and graphs.
 const LEARNING: &str = "ML";
+/// Hard cases of results, which are not computed again.
+const RESULTS: &str = "NC";
 /// Types that look like case numbers.
 const TYPES: [&str; 6] = ["F32", "F64", "I8", "I16", "I32", "I64"];
 
@@ -32,7 +34,7 @@ fn is_hard_case(number: &str) -> bool {
 
 /// Whether it is one of the families with two letters.
 fn has_long_name(number: &str) -> bool {
-    [EVENT_TIME, CLUSTER, LEARNING].iter().any(|family| number.starts_with(family))
+    [EVENT_TIME, CLUSTER, LEARNING, RESULTS].iter().any(|family| number.starts_with(family))
 }
 
 /// Returns the cases that a text cites. `H5` and `ET5` count anywhere, other families only as in "case I1", "cases D5, E7" and

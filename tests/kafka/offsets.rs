@@ -66,7 +66,16 @@ fn q4_every_record_is_in_the_state_exactly_once_over_a_restart() {
 }
 
 #[test]
+fn committed_input_is_not_needed_after_a_kill() {
+    lose_the_topic(false);
+}
+
+#[test]
 fn an_application_whose_replay_has_lost_its_topic_starts_when_the_program_accepts_that() {
+    lose_the_topic(true);
+}
+
+fn lose_the_topic(replays: bool) {
     let brokers = KafkaBroker::shared().bootstrap_servers();
     let (input, app, place) = (topic(1), unique_name("app"), tempfile::tempdir().expect("a directory"));
     let collection = Collection::new();
@@ -74,7 +83,8 @@ fn an_application_whose_replay_has_lost_its_topic_starts_when_the_program_accept
         let mut builder = StreamingContext::builder(&app)
             .directory(place.path().join("pond"))
             .batch_interval(milliseconds(50))
-            .checkpoint_interval(milliseconds(3_600_000));
+            .checkpoint_interval(milliseconds(3_600_000))
+            .test_hooks(millpond_engine::testing::TestHooks { replays, ..Default::default() });
         if accept {
             builder = builder.accept_changed_program();
         }
@@ -106,11 +116,13 @@ fn an_application_whose_replay_has_lost_its_topic_starts_when_the_program_accept
         Err(error) => error.to_string(),
         Ok(running) => running.await_termination_for(LIMIT).expect_err("an error").to_string(),
     };
-    let text = why(start(DataLoss::Stop, false));
-    assert!(text.contains("on_data_loss(DataLoss::Skip)"), "{text}");
-    let text = why(start(DataLoss::Skip, false));
-    assert!(text.contains("accept_changed_program()"), "{text}");
-    let running = start(DataLoss::Skip, true).expect("it starts");
+    if replays {
+        let text = why(start(DataLoss::Stop, false));
+        assert!(text.contains("on_data_loss(DataLoss::Skip)"), "{text}");
+        let text = why(start(DataLoss::Skip, false));
+        assert!(text.contains("accept_changed_program()"), "{text}");
+    }
+    let running = start(if replays { DataLoss::Skip } else { DataLoss::Stop }, replays).expect("it starts");
     eventually("output of the new topic", || (seen() == ["old", "new"]).then_some(()));
     running.stop_gracefully().expect("it stops");
     // From then on, neither setting is needed.

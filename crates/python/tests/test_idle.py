@@ -97,7 +97,7 @@ def test_a_pipeline_that_is_fenced_in_its_sleep_commits_nothing_when_it_wakes(po
         # A heartbeat may have woken it already.
         with contextlib.suppress(mp.StoppedError):
             stale.push_blocking("refused")
-        with pytest.raises(mp.Error, match="older than the sink.s output"):
+        with pytest.raises(mp.Error, match="older than the sink.s output|this is the older copy"):
             sleeper.await_termination(LIMIT_SECONDS)
         commit(channel, "c")
     assert psql(postgres, "SELECT word FROM words ORDER BY word") == ["a", "b", "c"]

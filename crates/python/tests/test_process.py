@@ -160,7 +160,7 @@ with app.start() as running:
     assert (program.wait(), program.said()) == (0, "refused\nchild 0\n")
 
 
-def test_a_pipeline_that_iterates_over_a_set_is_caught_at_its_replay(start, tmp_path):
+def test_a_pipeline_that_iterates_over_a_set_continues_after_a_kill(start, tmp_path):
     code = (
         APP.replace("0.05", "0.05, checkpoint_interval=1000")
         + """
@@ -169,10 +169,11 @@ words.count().map(lambda _: " ".join(set("abcdefgh"))).sink("out", mp.FileSink("
         + RUN
     )
     assert start(code, PYTHONHASHSEED="1", MILLPOND_FAILPOINTS="files-renamed=kill@3").wait() == -signal.SIGKILL
-    assert lines_in(tmp_path / "out")
+    before = lines_in(tmp_path / "out")
     second = start(code, PYTHONHASHSEED="2")
-    assert second.wait() == 78
-    assert "deterministic" in second.said()
+    second.until("further output", lambda: len(lines_in(tmp_path / "out")) > len(before) + 2)
+    assert second.end() == 0, second.said()
+    assert before and lines_in(tmp_path / "out")[: len(before)] == before
 
 
 def test_the_command_line_shows_python_states_as_json(start, tmp_path):

@@ -260,7 +260,7 @@ def test_a_version_that_cannot_reach_its_sink_leaves_the_running_process_alone(t
     assert table.records == ["a", "b", "c"]
 
 
-def test_a_version_that_adds_an_operator_and_fails_its_replay_leaves_the_way_back_open(tmp_path, store):
+def test_a_version_with_another_function_and_a_new_operator_continues_after_a_crash(tmp_path, store):
     def version(disk, function, adds):
         app = mp.StreamingContext("words", directory=tmp_path / disk, store=store, batch_interval=0.05, checkpoint_interval=600)
         stream = app.source("in", words)
@@ -269,20 +269,18 @@ def test_a_version_that_adds_an_operator_and_fails_its_replay_leaves_the_way_bac
             stream.running_count("added")
         return app.start()
 
-    def count_and_crash(running, expected):
+    def count_and_crash(running, word, expected):
         with running:
-            words.push_blocking("a")
+            words.push_blocking(word)
             assert count_of(running, "a") == expected
             running.stop()
 
     words, out = mp.Channel(), Memory()
-    count_and_crash(version("old", str, adds=False), 1)
-    with pytest.raises(mp.Error, match="sink `out`"), version("wrong", str.upper, adds=True) as running:
-        running.await_termination(40)
-    count_and_crash(version("back", str, adds=False), 2)
-    count_and_crash(version("right", str, adds=True), 3)
-    count_and_crash(version("again", str, adds=True), 4)
-    assert out.records == [("a", count) for count in (1, 2, 3, 4)]
+    # In a replay, the later versions would not count the first word as `a`.
+    count_and_crash(version("old", str.lower, adds=False), "A", 1)
+    count_and_crash(version("new", str, adds=True), "a", 2)
+    count_and_crash(version("again", str, adds=True), "a", 3)
+    assert out.records == [("a", count) for count in (1, 2, 3)]
 
 
 def test_a_store_that_ignores_conditions_is_refused(tmp_path, gateway):

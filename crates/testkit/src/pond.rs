@@ -75,6 +75,7 @@ pub struct TestPond {
     /// The newest committed batch.
     newest: BatchTime,
     crashes: bool,
+    replays: bool,
     /// Input of the next batches, by source.
     input: BTreeMap<String, VecDeque<Vec<FedRecord>>>,
     /// Sources fed since the last batch.
@@ -163,6 +164,7 @@ impl TestPond {
             running: None,
             newest: BatchTime::from_ms(start_ms),
             crashes: false,
+            replays: false,
             input: BTreeMap::new(),
             fed: BTreeSet::new(),
             shown: BTreeMap::new(),
@@ -199,6 +201,7 @@ impl TestPond {
         let hooks = TestHooks {
             feed: Some(self.feed.clone()),
             sinks: Some(Box::new(move |_| Some(Box::new(collection.sink())))),
+            replays: self.replays,
             ..TestHooks::default()
         };
         let builder = StreamingContext::builder("pond")
@@ -256,6 +259,12 @@ impl TestPond {
     ) -> &mut Self {
         let batches = batches.into_iter().map(|batch| batch.into_iter().map(Into::into).collect());
         self.input.entry(source.to_owned()).or_default().extend(batches);
+        self
+    }
+
+    /// Computes committed batches again after a crash, as a cluster does. That reveals functions that are not deterministic.
+    pub fn replaying(&mut self) -> &mut Self {
+        self.replays = true;
         self
     }
 

@@ -30,6 +30,9 @@ pub struct LogOptions {
     ///
     /// Smaller segments free disk space sooner, larger ones need fewer files.
     pub segment_bytes: u64,
+    /// Age from which a segment takes no further frames, so that a quiet log can release old ones. Default: 10 minutes.
+    pub segment_age: Duration,
+
     /// Maximum number of bytes that are preallocated with zeros for small appends. Default: 4 MiB.
     ///
     /// A sync of preallocated bytes is much cheaper than one that extends the file.
@@ -53,6 +56,7 @@ impl Default for LogOptions {
     fn default() -> Self {
         Self {
             segment_bytes: 64 << 20,
+            segment_age: Duration::from_secs(600),
             preallocate_bytes: 4 << 20,
             max_payload_bytes: 16 << 20,
             group_bytes: 8 << 20,

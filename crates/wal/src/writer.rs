@@ -7,6 +7,7 @@
 use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
+use std::time::Instant;
 
 use crate::directory::{self, Role};
 use crate::error::{Error, ErrorKind};
@@ -70,6 +71,7 @@ struct Current {
     end: u64,
     /// Offset up to which the file's disk space is allocated.
     allocated: u64,
+    begun: Instant,
 }
 
 impl Writer {
@@ -107,6 +109,11 @@ impl Writer {
         let bytes = frames.iter().map(|frame| frame_bytes(frame.payload.len())).sum();
         if self.room() < bytes {
             self.begin_segment()?;
+        } else if self.current.as_ref().is_some_and(|current| current.begun.elapsed() >= self.options.segment_age)
+            // On a full disk, the old segment goes on.
+            && let Err(failure @ WriteFailure::InDoubt(_)) = self.begin_segment()
+        {
+            return Err(failure);
         }
         let current = self.current.as_mut().expect("a segment with room");
         // Retries a marker update that failed when the segment was created.
@@ -161,7 +168,8 @@ impl Writer {
             end_offset: DATA_START,
             file_bytes: allocated,
         });
-        self.current = Some(Current { path, file, segment: header.segment, end: DATA_START, allocated });
+        self.current =
+            Some(Current { path, file, segment: header.segment, end: DATA_START, allocated, begun: Instant::now() });
         self.next_segment += 1;
         self.newest.reach(header.segment)
     }

@@ -37,6 +37,8 @@ fn serve(name: &str, brokers: &str, directory: &Path) -> millpond::Result<()> {
     let salt = if name == "broken" { std::process::id() } else { 0 };
     let builder = StreamingContext::builder(name).directory(directory).batch_interval(milliseconds(200)).partitions(2);
     let builder = builder.checkpoint_interval(milliseconds(600)).retained_checkpoints(2).log_segment_bytes(64 << 10);
+    // As in a cluster.
+    let builder = builder.test_hooks(millpond_engine::testing::TestHooks { replays: true, ..Default::default() });
     let context = builder.open(|graph| {
         let visits = graph.source("visits", KafkaSource::subscribe(brokers, [format!("{name}-in")]).utf8());
         let cards = graph.batch().parallelize((0..CARDS).map(|n| Order { card: format!("card{n}"), cents: 1 }), 2);

@@ -151,7 +151,7 @@ fn a_changed_query_or_file_is_refused_while_batches_must_be_replayed() {
     let mut pond = pond(&[&[("a", 1)]], move |input| {
         Tables::new().stream("orders", input)?.csv("rates", &path)?.query(current.get())
     });
-    pond.tick().crash();
+    pond.replaying().tick().crash();
 
     let original = sql.replace("select * from orders");
     let error = pond.start().unwrap_err();

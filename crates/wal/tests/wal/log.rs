@@ -278,3 +278,13 @@ fn a_position_outside_the_log_is_an_error() {
     let later = Position { segment: 9, ..position };
     assert_eq!(log.read(later).unwrap_err().kind(), ErrorKind::InvalidInput);
 }
+
+#[test]
+fn an_old_segment_takes_no_further_frames() {
+    for (segment_age, segments) in [(WAIT, 1), (Duration::ZERO, 3)] {
+        let options = LogOptions { segment_age, ..small() };
+        let (log, _) = open_on(Arc::new(FaultFileSystem::new()), DIRECTORY.as_ref(), options).unwrap();
+        (0..3).for_each(|_| _ = log.append(1, b"quiet").unwrap());
+        assert_eq!(log.segments().len(), segments);
+    }
+}

@@ -5,6 +5,7 @@
 use std::collections::BTreeMap;
 use std::sync::mpsc::{Receiver, Sender, channel};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
 
 use millpond_connector::bytes::{Reader, Writer};
 use millpond_connector::error::{Error, ErrorKind, Result};
@@ -18,6 +19,9 @@ pub(crate) const SOURCE: &str = "/results";
 const VERSION: u8 = 1;
 /// Maximum size of a piece. A log with small segments gets smaller ones.
 const PIECE_BYTES: usize = 256 << 10;
+/// Maximum number of pieces on their way to the log, and how long a task waits for the oldest of them.
+const PIECES_UNDER_WAY: usize = 32;
+const PIECE_WAIT: Duration = Duration::from_secs(10);
 
 /// The kinds of entries.
 const PIECE: u8 = 1;
@@ -179,6 +183,23 @@ struct Open {
     pieces: usize,
     report: Sender<Result<BlockId>>,
     outcomes: Receiver<Result<BlockId>>,
+    /// The durable pieces, or why one is lost.
+    logged: Result<Vec<BlockId>>,
+}
+
+impl Open {
+    /// Waits until at most this many pieces are on their way, or one is lost.
+    fn await_pieces(&mut self, under_way: usize) {
+        while let Ok(logged) = &mut self.logged
+            && self.pieces - logged.len() > under_way
+        {
+            let is_late = || Error::new(ErrorKind::Retry, format!("the log has taken nothing for {PIECE_WAIT:?}"));
+            match self.outcomes.recv_timeout(PIECE_WAIT).unwrap_or_else(|_| Err(is_late())) {
+                Ok(at) => logged.push(at),
+                Err(error) => self.logged = Err(error),
+            }
+        }
+    }
 }
 
 impl OpenResult {
@@ -189,7 +210,7 @@ impl OpenResult {
             batch,
             log,
             piece_bytes,
-            open: Mutex::new(Open { rest: Vec::new(), pieces: 0, report, outcomes }),
+            open: Mutex::new(Open { rest: Vec::new(), pieces: 0, report, outcomes, logged: Ok(Vec::new()) }),
         })
     }
 
@@ -222,7 +243,10 @@ impl OpenResult {
                 let (mut piece, report) = (begin_entry(PIECE, self.batch, open.pieces), open.report.clone());
                 piece.rest(&open.rest);
                 piece.rest(fitting);
-                self.log.submit(entry(piece), Box::new(move |outcome| drop(report.send(outcome))));
+                open.await_pieces(PIECES_UNDER_WAY);
+                if open.logged.is_ok() {
+                    self.log.submit(entry(piece), Box::new(move |outcome| drop(report.send(outcome))));
+                }
                 open.rest.clear();
                 open.pieces += 1;
             }
@@ -232,12 +256,14 @@ impl OpenResult {
 
     /// Makes the result durable. `append` writes the seal.
     pub(crate) fn seal(&self, seal: Seal, append: impl FnOnce(&LogEntry) -> Result<BlockId>) -> Result<Sealed> {
-        let open = self.lock();
+        let mut open = self.lock();
         let mut last = begin_entry(SEAL, self.batch, open.pieces);
         seal.write(&mut last);
         last.rest(&open.rest);
         let at = append(&entry(last))?;
-        let mut entries = open.outcomes.iter().take(open.pieces).collect::<Result<Vec<_>>>()?;
+        // A seal after a lost piece counts for nothing.
+        open.await_pieces(0);
+        let mut entries = std::mem::replace(&mut open.logged, Ok(Vec::new()))?;
         entries.sort();
         entries.push(at);
         Ok(Sealed { seal, entries })

@@ -142,6 +142,8 @@ impl Settings {
             segment_bytes,
             preallocate_bytes: defaults.preallocate_bytes.min(segment_bytes / 4),
             max_payload_bytes: u64::from(defaults.max_payload_bytes).min(segment_bytes / 2) as u32,
+            // A reused file would keep old records and rows of state until they are overwritten.
+            recycled_segments: 0,
             ..defaults
         }
     }
