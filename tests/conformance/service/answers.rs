@@ -174,11 +174,8 @@ fn after_a_kill_a_program_with_a_first_sink_keeps_the_answers_that_were_given() 
         running.stop().and(answer)
     };
     assert_eq!(life(1, false, ("a", 5)).unwrap(), 5);
-    for _ in 0..2 {
-        assert_eq!(life(2, true, ("a", 5)).unwrap(), 5);
-    }
     assert_has(&life(1, false, ("poison", 0)).unwrap_err().to_string(), &["nothing to add"]);
-    assert_eq!([("a", 9), ("b", 1)].map(|request| life(1, true, request).unwrap()), [5, 6]);
+    assert_eq!([("a", 5), ("a", 9), ("b", 1)].map(|request| life(2, true, request).unwrap()), [5, 5, 12]);
 }
 
 #[test]
