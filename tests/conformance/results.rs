@@ -6,6 +6,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::SeqCst};
 
 use millpond::files::MemoryFiles;
+use millpond::orders::Order;
 use millpond::source::Queue;
 use millpond::stream::Values;
 use millpond::{BatchTime, Builder, Running, StateBackend, minutes, seconds};
@@ -220,4 +221,29 @@ fn a_changed_function_and_a_new_sink_continue_after_a_kill_from_what_was_committ
     run(10, &["out", "audit"]);
     assert_eq!(bench.outputs::<i64>("out", 2), [vec![20], vec![5]]);
     assert_eq!(bench.outputs::<i64>("audit", 2), [vec![], vec![5]]);
+}
+
+#[test]
+fn a_key_is_forgotten_once_if_the_process_dies_between_two_sinks() {
+    let (bench, queue) = (Bench::new(), queue_of(vec![vec![5_u64], vec![7], vec![1]]));
+    let start = || {
+        let context = bench.builder().recovery_attempts(0).open(|graph| {
+            let pairs = graph.source("in", source(&queue)).map(|amount| (1_u64, amount));
+            let sums = pairs.fold_state("sums", 0, |sum, amount| sum + amount).map(|(_, sum)| sum);
+            sums.clone().sink("first", bench.collection.sink());
+            sums.sink("second", bench.collection.sink());
+            Ok(())
+        });
+        context.unwrap().start().unwrap()
+    };
+    let running = start();
+    bench.tick(&running);
+    running.stop().unwrap();
+    Order::Forget { operator: "sums".into(), key: "1".into() }.give(bench.directory.path().join("pond")).unwrap();
+    let running = start();
+    bench.collection.fail_next_commit("second");
+    bench.clock.advance(seconds(1));
+    running.await_termination_for(LIMIT).unwrap_err();
+    bench.tick(&start());
+    assert_eq!(bench.outputs::<u64>("second", 3), [[5], [7], [8]]);
 }

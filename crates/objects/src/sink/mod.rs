@@ -340,6 +340,14 @@ where
         true
     }
 
+    fn encoding(&self) -> Vec<u8> {
+        if let Ok(millpond_local::FileFormat::Framed(columns)) = self.format.staged() {
+            columns.to_vec()
+        } else {
+            Vec::new()
+        }
+    }
+
     fn takes_pieces(&self) -> bool {
         true
     }

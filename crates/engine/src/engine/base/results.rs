@@ -43,8 +43,8 @@ pub(crate) struct Seal {
     pub(crate) delivered: BatchTime,
     /// Their values after the batch.
     pub(crate) accumulators: BTreeMap<String, i64>,
-    /// Of each sink with output in the batch: its digest, and whether the result has that output.
-    pub(crate) outputs: BTreeMap<String, (Digest, bool)>,
+    /// Of each sink with output in the batch: its digest, and the encoding of that output. That is 0 if the result lacks it.
+    pub(crate) outputs: BTreeMap<String, (Digest, u64)>,
 }
 
 /// A result whose seal is durable.
@@ -95,17 +95,17 @@ impl Seal {
             out.text(name);
             out.u64(**value as u64);
         });
-        out.list(&Vec::from_iter(&self.outputs), |out, (name, (digest, is_logged))| {
+        out.list(&Vec::from_iter(&self.outputs), |out, (name, (digest, encoding))| {
             out.text(name);
             out.u64(digest.sum);
             out.u64(digest.count);
-            out.u8(u8::from(*is_logged));
+            out.u64(*encoding);
         });
     }
 
     fn read(bytes: &mut Reader<'_>) -> Result<Seal> {
         let output = |bytes: &mut Reader<'_>| {
-            Ok((bytes.text()?, (Digest { sum: bytes.u64()?, count: bytes.u64()? }, bytes.u8()? != 0)))
+            Ok((bytes.text()?, (Digest { sum: bytes.u64()?, count: bytes.u64()? }, bytes.u64()?)))
         };
         Ok(Seal {
             plans: bytes.u64()?,
@@ -310,14 +310,14 @@ mod tests {
         let number = |number: u64| number.to_le_bytes().to_vec();
         let head = [vec![1, 2], number(7), number(0), number(11), number(12), number(5)];
         let accumulators = [b"\x01\0\0\0\x01\0\0\0a".to_vec(), number(u64::MAX)];
-        let outputs = [b"\x01\0\0\0\x03\0\0\0out".to_vec(), number(13), number(2), vec![1]];
+        let outputs = [b"\x01\0\0\0\x03\0\0\0out".to_vec(), number(13), number(2), number(14)];
         let stored = [&head[..], &accumulators, &outputs, &[vec![1], number(4), b"rows".to_vec()]].concat().concat();
         let seal = Seal {
             plans: 11,
             layout: 12,
             delivered: BatchTime::from_ms(5),
             accumulators: [("a".into(), -1)].into(),
-            outputs: [("out".into(), (Digest { sum: 13, count: 2 }, true))].into(),
+            outputs: [("out".into(), (Digest { sum: 13, count: 2 }, 14))].into(),
         };
         assert_eq!(decode(&stored).unwrap().2.as_ref(), Some(&seal));
         let open = OpenResult::new(BatchTime::from_ms(7), Arc::new(MemoryBatchLog::new()));

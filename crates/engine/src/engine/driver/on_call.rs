@@ -225,6 +225,18 @@ impl Driver {
         }
     }
 
+    /// Records what the batches up to this one have skipped for orders. Only their plans say so, and a checkpoint is about to drop these.
+    pub(super) fn close_obeyed_orders(&mut self, committed: BatchTime) -> Result<()> {
+        for mut given in self.all_orders()?.into_iter().filter(|given| given.outcome.is_none()) {
+            if !self.skipped_for(&given, committed).is_empty() {
+                given.outcome = self.outcome_of(&given, committed);
+                self.store_order(&given)?;
+                self.on_call.open.retain(|open| open.id != given.id);
+            }
+        }
+        Ok(())
+    }
+
     fn outcome_of(&self, given: &GivenOrder, committed: BatchTime) -> Option<String> {
         let skipped = self.skipped_for(given, committed);
         match given.order {

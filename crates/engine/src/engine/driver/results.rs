@@ -29,9 +29,9 @@ pub(super) struct Results {
     uncounted_bytes: u64,
 }
 
-/// Returns the digest of a sink's output in a result, and whether a sink that lacks this output can get it from there.
-fn output_of(sealed: Option<&Sealed>, sink: &str) -> (Digest, bool) {
-    sealed.and_then(|sealed| sealed.seal.outputs.get(sink).copied()).unwrap_or((Digest::default(), true))
+/// Returns the digest of a sink's output in a result, and the encoding in which the result has that output.
+fn output_of(sealed: Option<&Sealed>, sink: &str) -> (Digest, u64) {
+    sealed.and_then(|sealed| sealed.seal.outputs.get(sink).copied()).unwrap_or_default()
 }
 
 impl Driver {
@@ -63,7 +63,10 @@ impl Driver {
         }
         let sinks = self.outputs.sinks.iter().zip(digests).enumerate().filter(|(_, (_, digest))| digest.count > 0);
         let outputs = sinks.map(|(number, (sink, digest))| {
-            (sink.name.to_string(), (*digest, self.outputs.is_logged(number, open.batch)))
+            (
+                sink.name.to_string(),
+                (*digest, if self.outputs.is_logged(number, open.batch) { sink.encoding } else { 0 }),
+            )
         });
         self.results.seal = Some(Seal {
             plans: plan.chain,
@@ -130,21 +133,24 @@ impl Driver {
                 Err(error) => return Err(error),
             }
         }
+        if settled > snapshot {
+            self.close_obeyed_orders(settled)?;
+        }
         Ok(settled)
     }
 
-    /// Commits a batch to the sinks that lack it, and returns whether its result has all their output. Sinks without a cursor have
+    /// Commits a batch to the sinks that lack it, and returns whether its result has all their output as they encode it. Sinks without a cursor have
     /// the batches up to `delivered`.
     fn deliver(&mut self, batch: BatchTime, delivered: BatchTime) -> Result<bool> {
         let (sealed, mut cursors) = (self.journal.plans.result(batch), Vec::new());
         for (number, sink) in self.outputs.sinks.iter().enumerate() {
-            let (digest, is_logged) = output_of(sealed, &sink.name);
+            let (digest, encoding) = output_of(sealed, &sink.name);
             let chain = match &sink.cursor {
                 Some(cursor) if sink.introduced && cursor.batch < batch => cursor.digest,
                 None if !sink.keeps_cursors() && delivered < batch && digest.count > 0 => 0,
                 _ => continue,
             };
-            if !is_logged {
+            if digest.count > 0 && encoding != sink.encoding {
                 return Ok(false);
             }
             let digest = Cursor { digest: digest.chain(chain, batch), records: digest.count, ..self.cursor_at(batch) };

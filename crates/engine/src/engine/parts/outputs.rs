@@ -41,6 +41,8 @@ pub(crate) struct Outputs {
 pub(crate) struct SinkInfo {
     pub(crate) name: Arc<str>,
     pub(crate) description: String,
+    /// A hash of its description and its encoding.
+    pub(crate) encoding: u64,
     pub(crate) guarantee: Guarantee,
     checks_in_commit: bool,
     takes_pieces: bool,
@@ -72,20 +74,21 @@ impl SinkInfo {
     ) -> Result<(SinkInfo, NamedSink)> {
         let about = entry.sink.ask(Place::SinkDescribe, |sink| {
             (
-                sink.describe(),
+                (sink.describe(), sink.encoding()),
                 sink.guarantee(),
                 sink.takes_several_batches(),
                 sink.takes_pieces(),
                 sink.checks_in_commit(),
             )
         });
-        let (description, guarantee, shares, takes_pieces, checks_in_commit) =
+        let ((description, encoding), guarantee, shares, takes_pieces, checks_in_commit) =
             about.map_err(|error| error.context(format!("sink `{}`", entry.name)))?;
         let kept = manifest.sink(&entry.name);
         let is_introduced =
             kept.is_some_and(|kept| kept.introduced) || introduced.iter().any(|name| **name == *entry.name);
         let info = SinkInfo {
             name: entry.name.clone(),
+            encoding: xxhash_rust::xxh3::xxh3_64(&[description.as_bytes(), &encoding].concat()),
             description,
             guarantee,
             checks_in_commit,
