@@ -66,7 +66,7 @@ fn q4_every_record_is_in_the_state_exactly_once_over_a_restart() {
 }
 
 #[test]
-fn committed_input_is_not_needed_after_a_kill() {
+fn a_recreated_topic_needs_no_more_after_a_kill_than_after_a_graceful_stop() {
     lose_the_topic(false);
 }
 
@@ -116,13 +116,14 @@ fn lose_the_topic(replays: bool) {
         Err(error) => error.to_string(),
         Ok(running) => running.await_termination_for(LIMIT).expect_err("an error").to_string(),
     };
+    // The old topic may have had further records.
+    let text = why(start(DataLoss::Stop, false));
+    assert!(text.contains("on_data_loss(DataLoss::Skip)"), "{text}");
     if replays {
-        let text = why(start(DataLoss::Stop, false));
-        assert!(text.contains("on_data_loss(DataLoss::Skip)"), "{text}");
         let text = why(start(DataLoss::Skip, false));
         assert!(text.contains("accept_changed_program()"), "{text}");
     }
-    let running = start(if replays { DataLoss::Skip } else { DataLoss::Stop }, replays).expect("it starts");
+    let running = start(DataLoss::Skip, replays).expect("it starts");
     eventually("output of the new topic", || (seen() == ["old", "new"]).then_some(()));
     running.stop_gracefully().expect("it stops");
     // From then on, neither setting is needed.
