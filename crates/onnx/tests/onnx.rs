@@ -98,7 +98,7 @@ fn ml8_only_sinks_below_a_network_may_replay_other_output() {
             ones.map(move |one| one + cpu * other_error).sink("other", FileSink::json("unused"));
             Ok(())
         });
-        pond.tick().crash().try_tick().map(|()| pond.output("scores"))
+        pond.replaying().tick().crash().try_tick().map(|()| pond.output("scores"))
     };
     assert_eq!(run(0.0).unwrap(), [2.0, 2.125]);
     let error = run(0.5).unwrap_err().to_string();
