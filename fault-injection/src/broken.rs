@@ -121,6 +121,14 @@ impl<S: Sink> Sink for BrokenSink<S> {
         self.sink.takes_several_batches()
     }
 
+    fn idle_until(&self) -> Option<BatchTime> {
+        self.sink.idle_until().filter(|_| !controls::broken("break-checkpoint-before-commit"))
+    }
+
+    fn transaction(&self) -> Option<u64> {
+        self.sink.transaction()
+    }
+
     fn write(&mut self, batch: BatchTime, records: Records) -> Result<()> {
         self.sink.write(batch, records)
     }

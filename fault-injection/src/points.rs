@@ -50,10 +50,7 @@ pub const OBJECT_SINK: &[Point] = &[point("shipment-noted", 2), point("object-wr
 pub const TABLE_SINK: &[Point] =
     &[point("table-files-written", 2), point("table-compacted", 1), point("table-checkpoint-written", 1)];
 
-/// Passed only by programs with calls. `crates/python/tests/test_service.py` kills one there.
-pub const ANSWERS: &[Point] = &[point("answers-received", 2), point("answers-logged", 2)];
-
-/// Passed outside of a cluster, by programs with state or several sinks. `tests/recovery/results.rs` kills one there.
+/// Passed by programs with state or several sinks. `tests/recovery/results.rs` kills one there.
 pub const RESULTS: &[Point] = &[point("result-written", 2), point("result-sealed", 2)];
 
 /// Passed during recovery, once per start: its five steps, and a point between them.

@@ -7,6 +7,7 @@ mod killed;
 mod models;
 mod new_partitions;
 mod rescale;
+mod results;
 mod sinks;
 mod support;
 mod tasks;

@@ -144,12 +144,12 @@ fn each_csv_part_has_a_header() {
 }
 
 #[test]
-fn a_replay_of_csv_does_not_depend_on_the_order_of_hashes() {
-    let digest = || {
+fn csv_does_not_depend_on_the_order_of_hashes() {
+    let rows = || {
         let (mut out, set) = (Records::new(), || (0..20).collect::<std::collections::HashSet<u8>>());
         CsvCells.encode(&(0..20).map(|key| (key, set())).collect::<HashMap<u8, _>>(), &mut out).unwrap();
         CsvCells.encode(&set(), &mut out).unwrap();
-        out.digest()
+        out.encode()
     };
-    assert_eq!(digest(), digest());
+    assert_eq!(rows(), rows());
 }

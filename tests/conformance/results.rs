@@ -4,14 +4,20 @@ use std::collections::BTreeMap;
 use std::hash::{BuildHasher, RandomState};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::SeqCst};
+use std::time::Duration;
 
 use millpond::files::MemoryFiles;
 use millpond::orders::Order;
-use millpond::source::Queue;
-use millpond::stream::Values;
-use millpond::{BatchTime, Builder, Running, StateBackend, minutes, seconds};
+use millpond::sink::{Cursor, Encoded, Guarantee, Json, Records, Sink, SinkStart, SourcePositions};
+use millpond::source::{PartitionedSource, Queue, requests};
+use millpond::stream::{State, Values};
+use millpond::{BatchTime, Builder, Error, ErrorKind, Result, Running, StateBackend, minutes, seconds};
+use millpond_connector::cluster::{ClusterStorage, MemoryTasks};
+use millpond_test_support::in_own_process;
+use millpond_testkit::CollectingSink;
 
 use crate::support::*;
+use crate::task_times::Clicks;
 
 /// Draws a key and an amount for each number, and adds the amounts up. The sink `draws` commits first.
 struct Lottery {
@@ -89,6 +95,51 @@ fn nc2_a_sink_that_lags_gets_the_logged_output_on_another_disk_and_no_function_r
     lottery.bench.tick(&running);
     lottery.finish(running, 3);
     assert_eq!(lottery.calls.load(SeqCst), 600);
+}
+
+#[test]
+fn nc2_a_cluster_that_loses_its_machine_between_two_sinks_runs_no_function_again() {
+    let (bench, input, calls) = (Bench::new(), Clicks::of(["in".to_owned()]), Arc::new(AtomicU64::new(0)));
+    let storage = ClusterStorage::new(MemoryTasks::new(), MemoryFiles::new());
+    let on = |disk: &str| {
+        let (input, calls) = (input.clone(), calls.clone());
+        let builder = bench.builder().directory(bench.directory.path().join(disk)).recovery_attempts(0);
+        let context = builder.one_task(storage.of_task("conformance", 0)).open(|graph| {
+            let pairs = graph.source("in", PartitionedSource::new("in", move || Ok(input.clone())).json());
+            let draws = pairs.map(move |(key, _): (u64, u64)| {
+                calls.fetch_add(1, SeqCst);
+                (key, RandomState::new().hash_one(()) % 1000)
+            });
+            draws.clone().sink("draws", bench.collection.sink());
+            draws
+                .fold_state("totals", 0, |sum, amount| sum + amount)
+                .sink("totals-out", Arc::<Target>::default().sink(&bench));
+            Ok(())
+        });
+        context.unwrap().start().unwrap()
+    };
+    let values = |sink| {
+        let records = bench.collection.committed(sink).into_iter().flat_map(|batch| batch.records);
+        Vec::from_iter(records.map(|record| serde_json::from_slice::<(u64, u64)>(&record.value.unwrap()).unwrap().1))
+    };
+    let first = on("first");
+    input.add("in", (1, 0));
+    bench.collection.fail_next_commit("totals-out");
+    until("the failure", || {
+        bench.clock.advance(seconds(1));
+        first.await_committed(first.progress().planned, LIMIT).is_err()
+            || first.await_termination_for(Duration::ZERO).is_err()
+    });
+    first.await_termination_for(LIMIT).unwrap_err();
+    assert_eq!((values("draws").len(), values("totals-out").len()), (1, 0));
+    let second = on("second");
+    input.add("in", (1, 0));
+    until("both totals", || {
+        bench.tick(&second);
+        values("totals-out").len() == 2
+    });
+    let draws = values("draws");
+    assert_eq!((values("totals-out"), calls.load(SeqCst)), (vec![draws[0], draws[0] + draws[1]], 2));
 }
 
 #[test]
@@ -246,4 +297,221 @@ fn a_key_is_forgotten_once_if_the_process_dies_between_two_sinks() {
     running.await_termination_for(LIMIT).unwrap_err();
     bench.tick(&start());
     assert_eq!(bench.outputs::<u64>("second", 3), [[5], [7], [8]]);
+}
+
+/// A sink that needs no batch without output, and whose target can be away or refuse a row.
+struct Picky {
+    sink: CollectingSink,
+    target: Arc<Target>,
+}
+
+#[derive(Default)]
+struct Target {
+    is_away: AtomicBool,
+    refuses_13: AtomicBool,
+    has_no_transactions: bool,
+}
+
+impl Target {
+    fn sink(self: &Arc<Self>, bench: &Bench) -> Encoded<Picky, Json> {
+        Encoded(Picky { sink: bench.collection.sink(), target: self.clone() }, Json)
+    }
+}
+
+impl Sink for Picky {
+    fn guarantee(&self) -> Guarantee {
+        if self.target.has_no_transactions { Guarantee::IdempotentByBatch } else { Guarantee::Transactional }
+    }
+    fn describe(&self) -> String {
+        "a picky target".into()
+    }
+    fn idle_until(&self) -> Option<BatchTime> {
+        Some(BatchTime::NEVER)
+    }
+    fn read_cursor(&mut self, start: &SinkStart) -> Result<Option<Cursor>> {
+        self.sink.read_cursor(start)
+    }
+    fn fence(&mut self, start: &SinkStart) -> Result<Option<Cursor>> {
+        self.sink.fence(start)
+    }
+    fn begin(&mut self, batch: BatchTime, positions: &[SourcePositions]) -> Result<()> {
+        match self.target.is_away.load(SeqCst) {
+            true => Err(Error::new(ErrorKind::Retry, "the target is away")),
+            false => self.sink.begin(batch, positions),
+        }
+    }
+    fn write(&mut self, batch: BatchTime, records: Records) -> Result<()> {
+        match self.target.refuses_13.load(SeqCst) && records.iter().any(|record| record.value() == Some(b"13")) {
+            true => Err(Error::new(ErrorKind::Program, "the target refuses a row")),
+            false => self.sink.write(batch, records),
+        }
+    }
+    fn prepare(&mut self, cursor: &Cursor) -> Result<()> {
+        self.sink.prepare(cursor)
+    }
+    fn commit(&mut self) -> Result<()> {
+        self.sink.commit()
+    }
+    fn abort(&mut self) -> Result<()> {
+        self.sink.abort()
+    }
+}
+
+/// Copies one batch with the numbers 11 to 15 to a first sink, and to a picky one.
+struct Copy {
+    bench: Bench,
+    queue: Queue<u64>,
+    target: Arc<Target>,
+}
+
+impl Copy {
+    fn new(target: Target) -> Self {
+        Copy { bench: Bench::new(), queue: queue_of(vec![(11..=15).collect()]), target: target.into() }
+    }
+
+    fn start(&self, added: u64) -> Result<Running> {
+        let context = self.bench.builder().recovery_attempts(0).open(|graph| {
+            let numbers = graph.source("in", source(&self.queue)).map(move |number| number + added);
+            numbers.clone().sink("first", self.bench.collection.sink());
+            numbers.sink("second", self.target.sink(&self.bench));
+            Ok(())
+        });
+        context?.start()
+    }
+
+    /// Returns the error of the batch.
+    fn fail(&self) -> String {
+        let running = self.start(0).unwrap();
+        self.bench.clock.advance(seconds(1));
+        running.await_termination_for(LIMIT).unwrap_err().to_string()
+    }
+
+    /// Starts a program that adds 10, and returns what both sinks have then.
+    fn correct(&self) -> [Vec<u64>; 2] {
+        let running = self.start(10).unwrap();
+        running.await_committed(BatchTime::from_ms(1000), LIMIT).unwrap();
+        running.stop_gracefully().unwrap();
+        ["first", "second"].map(|sink| sorted(self.bench.outputs(sink, 1)).concat())
+    }
+
+    /// Leaves the second sink behind, and lets it refuse a row from then on.
+    fn refused_after_the_decision() -> Self {
+        let copy = Copy::new(Target::default());
+        copy.start(0).unwrap().stop().unwrap();
+        copy.bench.collection.fail_next_commit("second");
+        copy.fail();
+        copy.target.refuses_13.store(true, SeqCst);
+        copy
+    }
+}
+
+#[test]
+fn nc6_no_sink_has_an_attempt_of_which_the_second_has_refused_a_row() {
+    let copy = Copy::new(Target { refuses_13: true.into(), ..Target::default() });
+    assert!(copy.fail().contains("refuses a row"));
+    assert_eq!(copy.correct(), [[21, 22, 23, 24, 25]; 2]);
+}
+
+#[test]
+fn a_row_that_is_refused_after_the_decision_is_named_and_needs_a_repair_or_an_order() {
+    let by_name = Order::Skip { source: "second".into(), record: "1000/3".into() };
+    for order in [None, Some(by_name), Some(Order::SkipFailing { at_most: 1 })] {
+        let copy = Copy::refused_after_the_decision();
+        let pond = copy.bench.directory.path().join("pond");
+        Order::Records.give(&pond).unwrap();
+        let error = copy.start(10).unwrap_err().to_string();
+        assert!(error.contains(&format!("`millpond skip {} second 1000/3`", pond.display())), "{error}");
+        let listed = std::fs::read_to_string(pond.join(millpond::orders::RECORDS_FILE)).unwrap();
+        assert!(listed.lines().any(|line| line.contains(r#""1000/3""#) && line.contains(r#""13""#)), "{listed}");
+        let left = Vec::from_iter((11..=15).filter(|number| order.is_none() || *number != 13));
+        match order {
+            Some(order) => drop(order.give(&pond).unwrap()),
+            None => copy.target.refuses_13.store(false, SeqCst),
+        }
+        assert_eq!(copy.correct(), [Vec::from_iter(11..=15), left]);
+        assert!(millpond::orders::list(&pond).unwrap().iter().all(|given| given.outcome.is_some()));
+    }
+}
+
+#[test]
+fn a_sink_without_transactions_sees_only_the_attempt_that_counts() {
+    let copy = Copy::new(Target { has_no_transactions: true, refuses_13: true.into(), ..Target::default() });
+    copy.start(0).unwrap().stop().unwrap();
+    copy.bench.collection.fail_next_commit("first");
+    assert!(!copy.fail().contains("refuses a row"));
+    assert_eq!(copy.correct(), [[21, 22, 23, 24, 25]; 2]);
+}
+
+#[test]
+fn logged_output_does_not_go_to_another_target() {
+    let copy = Copy::refused_after_the_decision();
+    let start = |builder: Builder| {
+        let context = builder.open(|graph| {
+            let numbers = graph.source("in", source(&copy.queue)).map(|number| number);
+            ["first", "second"].iter().for_each(|name| numbers.clone().sink(name, copy.bench.collection.sink()));
+            Ok(())
+        });
+        context?.start()
+    };
+    let error = start(copy.bench.builder()).unwrap_err().to_string();
+    assert!(error.contains("another target or format") && error.contains("accept_changed_program"), "{error}");
+    start(copy.bench.builder().accept_changed_program()).unwrap().stop_gracefully().unwrap();
+    assert_eq!(sorted(copy.bench.outputs::<u64>("second", 1)), [[11, 12, 13, 14, 15]]);
+}
+
+#[test]
+fn nc11_answers_that_were_given_while_the_only_sink_was_away_hold_after_a_kill() {
+    let (bench, target) = (Bench::new(), Arc::new(Target::default()));
+    let start = || {
+        let (asker, asked) = requests::<u64, u64>(minutes(60));
+        let builder = millpond::StreamingContext::builder("credits").directory(bench.directory.path().join("pond"));
+        let context =
+            builder.batch_interval(millpond::milliseconds(5)).checkpoint_interval(minutes(60)).open(|graph| {
+                let draw = |_, _: &(), request: Option<(String, u64)>, _: &mut State<'_, ()>| {
+                    Some((request?.0, RandomState::new().hash_one(())))
+                };
+                graph
+                    .source("in", asked)
+                    .map(|request| ((), request))
+                    .map_with_state("draws", draw)
+                    .answer("in", &asker);
+                graph.source("invoices", source(&Queue::<u64>::new())).sink("out", target.sink(&bench));
+                Ok(())
+            });
+        (context.unwrap().start().unwrap(), asker)
+    };
+    let answers = [true, false].map(|is_away| {
+        target.is_away.store(false, SeqCst);
+        let (running, asker) = start();
+        target.is_away.store(is_away, SeqCst);
+        let answers = ["a", "b", "c"].map(|id| asker.ask(id, 0, LIMIT).wait().unwrap());
+        running.stop().unwrap();
+        answers
+    });
+    assert_eq!(answers[0], answers[1]);
+}
+
+/// The control of NC1 is in the simulation, that of NC8 in the chaos suite, and that of NC10 beside its fixtures.
+#[test]
+fn each_control_makes_its_case_fail() {
+    let cases: [(&str, fn()); 9] = [
+        ("break-result-computed-again", nc2_a_cluster_that_loses_its_machine_between_two_sinks_runs_no_function_again),
+        ("break-result-not-logged", nc2_a_sink_that_lags_gets_the_logged_output_on_another_disk_and_no_function_runs),
+        ("break-void-result-applied", nc3_a_sealed_result_that_no_sink_has_committed_is_void),
+        ("break-void-result-applied", nc4_a_recovery_inside_the_process_keeps_what_the_first_sink_has_committed),
+        ("break-bucket-refilled", nc5_each_record_counts_once_if_a_task_fails_behind_random_keys),
+        ("break-void-result-applied", nc6_no_sink_has_an_attempt_of_which_the_second_has_refused_a_row),
+        ("break-commit-before-upload", nc7_each_value_is_migrated_once_after_a_kill_one_commit_and_a_lost_disk),
+        ("break-spilled-rows-left-out", nc9_rows_that_a_task_changes_or_removes_outside_of_memory_are_in_the_result),
+        ("break-results-end-at-cursor", nc11_answers_that_were_given_while_the_only_sink_was_away_hold_after_a_kill),
+    ];
+    in_own_process(|| {
+        let is_missed = |(control, case): &(&str, fn())| {
+            fail::cfg(*control, "return").unwrap();
+            let passes = std::panic::catch_unwind(case).is_ok();
+            fail::remove(control);
+            passes
+        };
+        assert_eq!(Vec::from_iter(cases.into_iter().filter(is_missed).map(|(control, _)| control)), [""; 0]);
+    });
 }

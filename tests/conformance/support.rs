@@ -31,7 +31,7 @@ impl Bench {
         }
     }
 
-    /// Returns one whose starts compute committed batches again, as those of a cluster task do.
+    /// Returns one whose starts compute committed batches again, like those of an earlier release.
     pub(crate) fn replaying() -> Self {
         Bench { replays: true, ..Bench::new() }
     }

@@ -78,21 +78,20 @@ fn await_copied(out: &Collection, lines: usize) {
 }
 
 #[test]
-fn a_follower_computes_without_output_and_takes_over_without_a_replay() {
+fn a_follower_calls_no_function_and_takes_over_without_a_replay() {
     let (mut words, out) = (WordCount::new(), Collection::new());
     // Without uploads, the follower begins before the first line however late it starts.
     let (one, _) = copying(&words, &out, member("one"), UNSAVED);
     await_shares(&[&one], &[1]);
     let (two, calls) = copying(&words, &out, MemberSettings { followers: 1, ..member("two") }, UNSAVED);
     words.write(100);
-    until("the follower", || calls.load(Ordering::Relaxed) >= 100);
-    assert_eq!(calls.load(Ordering::Relaxed), 100, "the follower has started again");
+    until("the follower", || one.status().tasks[0].followers.len() == 1);
     await_copied(&out, 100);
     assert!(two.tasks().is_empty());
     one.stop().expect("it stops");
     words.write(10);
     await_copied(&out, 110);
-    assert_eq!(calls.load(Ordering::Relaxed), 110);
+    assert_eq!(calls.load(Ordering::Relaxed), 10);
     two.stop_gracefully().expect("it stops");
 }
 
@@ -312,8 +311,18 @@ fn cl10_effects_get_an_epoch_that_rises_and_no_follower_repeats_them() {
         epoch
     });
     assert!(0 < epochs[0] && epochs[0] < epochs[1] && epochs[1] < epochs[2], "{epochs:?}");
-    let error = open(MemberSettings { followers: 1, ..member("three") }).expect_err("it is refused");
-    assert!(error.to_string().contains(".standbys(1)"), "{error}");
+    let [(owner, owned), (follower, followed)] = [("two", 0), ("three", 1)].map(|(machine, followers)| {
+        let (context, epochs) = open(MemberSettings { followers: 1, ..member(machine) }).expect("it opens");
+        let running = context.start().expect("it starts");
+        until("its role", || {
+            running.status().tasks.iter().any(|task| task.owner.is_some() && task.followers.len() == followers)
+        });
+        (running, epochs)
+    });
+    owned.try_iter().for_each(drop);
+    (0..5).for_each(|_| drop(owned.recv_timeout(LIMIT).expect("a batch")));
+    assert!(followed.try_recv().is_err());
+    follower.stop().and(owner.stop()).expect("they stop");
 }
 
 #[test]

@@ -26,7 +26,7 @@ mod source_brokers;
 mod source_changes;
 mod source_content;
 mod source_damaged;
-mod source_follows;
+mod source_in_cluster;
 mod source_lost;
 mod source_ranges;
 mod source_records;

@@ -90,14 +90,13 @@ pub(crate) fn records(pairs: &[Pair<'_>]) -> Records {
 }
 
 pub(crate) fn cursor(batch: u64, pairs: &[Pair<'_>]) -> Cursor {
-    let digest = records(pairs).digest();
     Cursor {
         deployment: [7; 16],
         run: [1; 16],
         batch: BatchTime::from_ms(batch),
         plans: batch,
-        digest: digest.sum,
-        records: digest.count,
+        digest: 0,
+        records: pairs.len() as u64,
     }
 }
 

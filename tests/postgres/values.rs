@@ -257,9 +257,9 @@ fn a_value_that_would_change_its_meaning_is_refused() {
 }
 
 #[test]
-fn a_digest_ignores_the_order_of_hash_maps() {
-    let digest = || field(HashMap::<_, _>::from_iter((0..20).zip(0..))).digest();
-    assert_eq!(digest(), digest());
+fn a_row_ignores_the_order_of_hash_maps() {
+    let row = || field(HashMap::<_, _>::from_iter((0..20).zip(0..))).encode();
+    assert_eq!(row(), row());
 }
 
 #[derive(Serialize)]

@@ -46,23 +46,29 @@ fn control_every_broken_rule_of_kafka_transactions_is_caught() {
 
 #[test]
 fn every_negative_control_is_caught_by_some_scenario() {
-    let of_simulation = [
+    let of_other_tests = [
         "break-watermark-not-kept",
         "break-late-by-new-watermark",
         "break-idle-by-clock",
         "break-own-transaction-awaited",
-        "break-old-copy-taken",
-        "break-answers-not-logged",
+        "break-result-not-logged",
+        "break-result-computed-again",
+        "break-void-result-applied",
+        "break-results-end-at-cursor",
+        "break-bucket-refilled",
+        "break-commit-before-upload",
+        "break-spilled-rows-left-out",
+        "break-earlier-plans-skipped",
         "break-shuffle-left-behind",
         "break-objects-trusted",
         "break-last-upload-ignored",
         "break-task-ends-process",
         "break-acknowledged-before-upload",
     ];
-    let broken: BTreeSet<&str> = RULES.iter().map(|rule| rule.name).chain(of_simulation).collect();
+    let broken: BTreeSet<&str> = RULES.iter().map(|rule| rule.name).chain(of_other_tests).collect();
     let names = millpond::failpoints::NAMES.iter().map(|(name, _)| *name);
     assert_eq!(broken, names.filter(|name| name.starts_with("break-")).collect());
-    assert_eq!(broken.len(), RULES.len() + of_simulation.len());
+    assert_eq!(broken.len(), RULES.len() + of_other_tests.len());
 }
 
 /// Compiles only this module. Other errors in the output do not matter.

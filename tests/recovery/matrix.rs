@@ -12,7 +12,6 @@ fn every_failpoint_that_there_is_is_killed_at() {
         points::FILE_SINK,
         points::OBJECT_SINK,
         points::TABLE_SINK,
-        points::ANSWERS,
         points::RESULTS,
         points::KAFKA_SINK,
         points::CLUSTER,

@@ -122,8 +122,8 @@ fn control_simulated_clusters_find_what_is_broken_on_purpose() {
         // The last digit of a seed chooses the episode.
         for (control, first_seed) in [
             ("break-own-transaction-awaited", 0),
-            ("break-old-copy-taken", 1),
-            ("break-answers-not-logged", 2),
+            ("break-result-not-logged", 2),
+            ("break-result-computed-again", 2),
             ("break-shuffle-left-behind", 4),
             ("break-objects-trusted", 2),
             ("break-last-upload-ignored", 206),
@@ -165,6 +165,9 @@ fn control_the_simulation_finds_what_is_broken_on_purpose() {
     for control in [
         "break-log-skip-sync",
         "break-plan-not-logged",
+        "break-result-not-logged",
+        "break-result-computed-again",
+        "break-void-result-applied",
         "break-state-before-plan",
         "break-checkpoint-before-commit",
         "break-manifest-before-files",

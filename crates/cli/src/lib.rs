@@ -1,6 +1,6 @@
 //! The `millpond` command. `demo` demonstrates exactly-once processing; `top` shows what a
 //! running application does; `inspect`, `verify`, `savepoint` and `state` work on the
-//! directory of an application that is running or has stopped; `unpark` works on a cluster; `skip`, `seek` and `accept` leave orders for either.
+//! directory of an application that is running or has stopped; `unpark` works on a cluster; `skip`, `seek` and `forget` leave orders for either.
 
 mod cluster;
 mod demo;

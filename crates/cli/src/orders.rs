@@ -7,7 +7,7 @@ use std::time::{Duration, UNIX_EPOCH};
 
 use clap::{Args, Subcommand};
 use millpond::orders::{self, Order, SeekTo};
-use millpond::{BatchTime, Error, Result};
+use millpond::{Error, Result};
 use millpond_connector::printable;
 
 use crate::cluster;
@@ -40,14 +40,6 @@ pub(crate) enum Command {
         /// TOPIC/PARTITION@OFFSET for one partition, or a time in UTC such as 2026-03-01T12:00:00Z for all
         #[arg(long)]
         to: String,
-    },
-    /// Let the next start go on although its replay differs from what was committed
-    Accept {
-        #[command(flatten)]
-        place: Place,
-        /// The batch that the error names, in milliseconds since the epoch
-        #[arg(long)]
-        batch: u64,
     },
     /// Let the next start drop the state and the timers of one key
     Forget {
@@ -101,7 +93,6 @@ pub(crate) fn run(command: Command) -> Result<ExitCode> {
         Command::Skip { place, at_most, unanswered: true, .. } => (place, Some(Order::SkipUnanswered { at_most })),
         Command::Skip { place, at_most, .. } => (place, Some(Order::SkipFailing { at_most })),
         Command::Seek { place, source, to } => (place, Some(seek(source, &to)?)),
-        Command::Accept { place, batch } => (place, Some(Order::Accept { batch: BatchTime::from_ms(batch) })),
         Command::Forget { place, operator, key } => (place, Some(Order::Forget { operator, key })),
         Command::Replan(place) => (place, Some(Order::Replan)),
         Command::Records(Place { directory, task: None, .. }) => return records(Path::new(&directory)),

@@ -6,7 +6,7 @@ mod page;
 
 use self::page::check;
 use crate::log::{BatchPlan, Block, LogEntry, ShortPlan, SourcePlan};
-use crate::sink::{Cursor, Records};
+use crate::sink::Cursor;
 use crate::source::partitioned::position::{End, encode as encode_offset};
 use crate::source::partitioned::ranges::{PlannedRange, encode_ranges};
 use crate::source::{BlockId, PartitionPosition, Plan};
@@ -56,7 +56,7 @@ const CURSOR: &str = "\
 02 02 02 02 02 02 02 02 02 02 02 02 02 02 02 02  # run
 b8 0b 00 00 00 00 00 00                          # batch
 04 00 00 00 00 00 00 00                          # chain of plans
-05 00 00 00 00 00 00 00                          # chain of digests
+05 00 00 00 00 00 00 00                          # unused
 06 00 00 00 00 00 00 00                          # records
 94 81 07 9a                                      # CRC-32 of all before";
 
@@ -127,20 +127,11 @@ fn the_bytes_are_those_of_the_page() {
 }
 
 // Computed from the bytes on the page by another implementation of XXH3.
-const SUM: u64 = 2_677_724_350_410_798_022;
-const DIGEST_CHAIN: u64 = 12_431_557_541_364_632_571;
 const PLAN_CHAIN: u64 = 16_647_779_191_468_116_334;
 
-/// If a hash changed, every cursor already stored would look like a mismatch.
+/// If the hash changed, every cursor already stored would look like a mismatch.
 #[test]
-fn the_hashes_are_those_of_released_cursors() {
-    let mut records = Records::new();
-    records.push(Some(b"a"), Some(b"1"));
-    records.push(None, None);
-    records.record().key("k").value("v").header("h", "x").null_header("n").end();
-    let digest = records.digest();
-    assert_eq!((digest.sum, digest.count), (SUM, 3));
-    assert_eq!(digest.chain(5, BatchTime::from_ms(3000)), DIGEST_CHAIN);
+fn the_hash_of_plans_is_that_of_released_cursors() {
     let bytes = LogEntry::Plan(plan()).encode();
     let (body, chain) = bytes.split_at(bytes.len() - 8);
     assert_eq!(plan().chain_from(5), xxhash_rust::xxh3::xxh3_64(&[&5_u64.to_le_bytes(), body].concat()));

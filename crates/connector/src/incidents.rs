@@ -47,7 +47,6 @@ kinds! {
     DividedTransaction "divided_transaction" "Raise transaction_limit_bytes",
     MovedRowValue "moved_row_value" "Set REPLICA IDENTITY FULL for later updates, or use skip_columns",
     ResetModel "reset_model" "Filter extreme values",
-    ReplayOnOtherCpu "replay_on_other_cpu" "Run on one kind of CPU",
 }
 
 /// How often an incident has occurred at one place. It contains no key and no value of a record.

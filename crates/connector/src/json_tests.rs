@@ -10,7 +10,7 @@ use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 
 use crate::Legacy;
-use crate::sink::{self, Digest, Encode, Records};
+use crate::sink::{self, Encode, Records};
 use crate::source::{self, Decode, RecordRef};
 
 const LONG: &str = "1.000000000000000001";
@@ -42,10 +42,10 @@ fn read<T: DeserializeOwned + Send + 'static>(text: &str) -> Result<T, String> {
         .map_err(|error| error.to_string())
 }
 
-fn write(record: &impl Serialize) -> (String, Digest) {
+fn write(record: &impl Serialize) -> String {
     let mut out = Records::new();
     sink::Json.encode(record, &mut out).unwrap();
-    (String::from_utf8(out.iter().next().unwrap().value().unwrap().into()).unwrap(), out.digest())
+    String::from_utf8(out.iter().next().unwrap().value().unwrap().into()).unwrap()
 }
 
 fn decimals() -> impl Strategy<Value = Decimal> {
@@ -72,11 +72,10 @@ proptest! {
     #![proptest_config(millpond_test_support::cases(200))]
 
     #[test]
-    fn a_source_reads_what_a_sink_wrote_and_the_copy_has_the_same_digest(payment in payments()) {
-        let (text, digest) = write(&payment);
+    fn a_source_reads_what_a_sink_wrote(payment in payments()) {
+        let text = write(&payment);
         let copy: Payment = read(&text).unwrap();
         prop_assert_eq!(&copy, &payment);
-        prop_assert_eq!(write(&copy).1, digest);
         prop_assert_eq!(crate::json::to_vec(&copy).unwrap(), crate::json::to_vec(&payment).unwrap());
     }
 
@@ -152,9 +151,8 @@ fn only_hash_collections_are_sorted_in_the_output() {
     }
     let record =
         |flat: [_; 2]| Ordered { z: vec![2, 1], flat: flat.into(), a: [(9, (0..6).collect()), (10, [].into())].into() };
-    let (text, digest) = write(&record([(9, 1), (10, 2)]));
+    let text = write(&record([(9, 1), (10, 2)]));
     assert_eq!(text, r#"{"z":[2,1],"9":1,"10":2,"a":{"9":[0,1,2,3,4,5],"10":[]}}"#);
-    assert_ne!(digest, write(&record([(9, 2), (10, 1)])).1);
 }
 
 #[test]
@@ -168,5 +166,5 @@ fn a_batch_that_was_committed_with_doubles_is_read_with_doubles() {
 
 #[test]
 fn nan_and_infinity_are_written_as_null() {
-    assert_eq!(write(&(f64::NAN, f32::INFINITY)).0, "[null,null]");
+    assert_eq!(write(&(f64::NAN, f32::INFINITY)), "[null,null]");
 }

@@ -1,4 +1,4 @@
-//! Orders of the person on call: skip a record, move a source, accept a replay that differs. They need no new build.
+//! Orders of the person on call: skip a record, move a source, drop the state of a key. They need no new build.
 //!
 //! An order waits for the next start, and applies once. It stays on record with its outcome.
 
@@ -53,11 +53,6 @@ pub enum Order {
         partition: Option<String>,
         /// Where to continue.
         to: SeekTo,
-    },
-    /// Accepts that a replay differs from what was committed. The output stays, and the state is that of the replay.
-    Accept {
-        /// The newest batch that may differ.
-        batch: BatchTime,
     },
     /// Drops the state and the timers of one key, before the first batch that no sink has committed.
     Forget {
@@ -187,7 +182,8 @@ impl GivenOrder {
 
     pub(crate) fn decode(bytes: &[u8]) -> Result<GivenOrder> {
         let damaged = |error| Error::new(ErrorKind::Restore, format!("the order is damaged: {error}. Delete it"));
-        let value: serde_json::Value = serde_json::from_slice(bytes).map_err(damaged)?;
+        let mut value: serde_json::Value = serde_json::from_slice(bytes).map_err(damaged)?;
+        crate::engine::legacy::order::translate(&mut value);
         match value["version"].as_u64().filter(|version| *version > VERSION.into()) {
             Some(newer) => Err(Error::newer_format("an order", format_args!("version {newer}"))),
             None => serde_json::from_value(value).map_err(damaged),
@@ -225,7 +221,6 @@ impl fmt::Display for GivenOrder {
             Order::Seek { source, partition, to } => {
                 write!(f, "move {} of `{source}` to {to}", partition.as_deref().unwrap_or("all partitions"))
             }
-            Order::Accept { batch } => write!(f, "accept a replay that differs, up to batch {batch}"),
             // The key may be hidden, and this goes into the log.
             Order::Forget { operator, .. } => write!(f, "drop the state of a key of `{operator}`"),
             Order::Replan => write!(f, "plan again what is not committed"),

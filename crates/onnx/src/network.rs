@@ -134,8 +134,6 @@ impl Network {
 }
 
 impl Deployable for Network {
-    const IS_MACHINE_DEPENDENT: bool = true;
-
     fn parse(file: &[u8]) -> Result<Self> {
         crate::runtime::check_loaded()?;
         let session = open(file)?;

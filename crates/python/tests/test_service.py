@@ -25,7 +25,7 @@ import pytest
 from conftest import BUILT, PACKAGE, lines_in, put, until
 from test_connectors import Reader, create, produce
 
-POINTS = ["answers-received", "answers-logged", "before-commit", "after-commit", "state-applied", None]
+POINTS = ["result-written", "result-sealed", "before-commit", "after-commit", "state-applied", None]
 
 
 def test_a_replay_has_the_answers_ids_and_failures_of_its_commit(pond):

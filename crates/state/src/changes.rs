@@ -11,6 +11,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 use millpond_connector::bytes::Writer;
+use millpond_connector::controls;
 
 use crate::error::{Error, Result};
 use crate::place::Place;
@@ -91,7 +92,7 @@ impl Staged {
             }
         };
         file.write_all(&self.rows).map_err(|error| Error::io("write", path, error))?;
-        lengths.push(self.rows.len());
+        lengths.extend((!controls::broken("break-spilled-rows-left-out")).then_some(self.rows.len()));
         self.rows.clear();
         Ok(())
     }

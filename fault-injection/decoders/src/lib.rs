@@ -37,6 +37,7 @@ mod engine {
         pub(crate) mod manifest;
     }
     pub(crate) mod legacy {
+        pub(crate) mod answers;
         pub(crate) mod manifest;
         pub(crate) mod task_record;
     }

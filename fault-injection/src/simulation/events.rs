@@ -8,7 +8,6 @@ use millpond::event::{EventStream, Watermarks, Window};
 use millpond::stream::{DStream, State};
 
 use super::judge::lines;
-use super::pipeline::put;
 use super::world::{PARTITIONS, World, word};
 use crate::program::Name;
 
@@ -77,8 +76,8 @@ impl World {
         let timed = |name| input.clone().event_time(name, |record| time_ms(record), marks.at_most_ahead(Duration::MAX));
         let words = timed("times").map(|record| (word(&record).to_owned(), record));
         let (counts, late) = count(words, "events").split_late::<(String, String)>();
-        put(counts.map(line).into_stream(), EVENTS[0], &*self.outside);
-        put(late.map(|late| late.record.1), EVENTS[1], &*self.outside);
+        self.put(counts.map(line).into_stream(), EVENTS[0]);
+        self.put(late.map(|late| late.record.1), EVENTS[1]);
 
         // Each record meets itself, and then waits for a timer that is called at once.
         let recent = |name| timed(name).filter(|record| !is_past(record)).map(|record| (record, ()));
@@ -98,7 +97,7 @@ impl World {
                 }
             },
         );
-        put(count(waited, "events-met-counts").map(line).into_stream(), EVENTS[2], &*self.outside);
+        self.put(count(waited, "events-met-counts").map(line).into_stream(), EVENTS[2]);
     }
 
     /// Returns the windows with results in this sink, each once, and compares them with the records. Returns whether all have one.

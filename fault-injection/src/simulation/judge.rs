@@ -141,6 +141,9 @@ impl World {
             found.values_mut().for_each(|lines| lines.sort_unstable());
             self.compare(sink, found, wanted)?;
         }
+        if self.plan.draws {
+            self.judge_draws()?;
+        }
         if self.plan.events && !self.judge_events()? {
             return Err("a window over event time has no result".to_owned());
         }

@@ -10,6 +10,7 @@
 mod changes;
 mod cluster;
 mod copies;
+mod draws;
 mod events;
 mod judge;
 mod kafka;

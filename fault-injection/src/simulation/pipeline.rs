@@ -9,7 +9,7 @@ use millpond::sink::Records;
 use millpond::stream::{DStream, State};
 use millpond::{BatchTime, Graph, Result};
 
-use super::Outside;
+use super::draws::DRAWS;
 use super::events::EVENTS;
 use super::plan::Plan;
 use super::sinks::Boxed;
@@ -29,8 +29,19 @@ pub(super) const LATE: [Name; 2] = ["late", "later"];
 
 /// All possible sinks. Every program has `copy`, which receives all records, and the expected output of the others
 /// follows from it.
-pub(super) const SINKS: [Name; 9] =
-    ["copy", LATE[0], LATE[1], "counts", "recent-out", "quiet-out", EVENTS[0], EVENTS[1], EVENTS[2]];
+pub(super) const SINKS: [Name; 11] = [
+    "copy",
+    LATE[0],
+    LATE[1],
+    "counts",
+    "recent-out",
+    "quiet-out",
+    EVENTS[0],
+    EVENTS[1],
+    EVENTS[2],
+    DRAWS[0],
+    DRAWS[1],
+];
 
 /// Kinds of operators, with their names and sinks.
 pub(super) const OPERATORS: [(&str, [Name; 2], Name); 3] =
@@ -67,6 +78,9 @@ pub(super) fn first_program(plan: &Plan) -> Program {
         program.operators.insert(names[0], operator(kind));
         program.sinks.insert(sink, Some(names[0]));
     }
+    if plan.draws {
+        program.sinks.extend(DRAWS.map(|sink| (sink, Some("lottery"))));
+    }
     if plan.events {
         program.sinks.extend(EVENTS.map(|sink| (sink, Some("events"))));
     }
@@ -101,12 +115,24 @@ impl World {
         for (name, operator) in &program.operators {
             let sink = program.sinks.iter().find(|(_, of)| **of == Some(*name)).map_or("", |(sink, _)| *sink);
             let out = self.operate(name, operator, words.clone());
-            put(out, sink, &*self.outside);
+            self.put(out, sink);
         }
         for (sink, _) in program.sinks.iter().filter(|(_, of)| of.is_none()) {
-            put(all.clone(), sink, &*self.outside);
+            self.put(all.clone(), sink);
+        }
+        if self.plan.draws {
+            self.describe_draws(all);
         }
         Ok(())
+    }
+
+    /// Adds the batch to each value, because several batches may share a commit.
+    pub(super) fn put(&self, values: DStream<'_, String>, sink: Name) {
+        let to = BrokenSink::new(Boxed { sink: self.outside.sink(sink), may_be_left_out: self.plan.leaves_out });
+        values.sink_records(sink, to, |value: &String, at: BatchTime, out: &mut Records| {
+            out.push(None, Some(format!("{} {value}", at.as_ms()).as_bytes()));
+            Ok::<(), Infallible>(())
+        });
     }
 
     fn operate<'g>(&self, name: Name, operator: &Operator, words: DStream<'g, (String, i64)>) -> DStream<'g, String> {
@@ -165,13 +191,4 @@ fn count_until_quiet(
 
 fn line<N: Display>((word, n): (String, N)) -> String {
     format!("{word} {n}")
-}
-
-/// Adds the batch to each value, because several batches may share a commit.
-pub(super) fn put(values: DStream<'_, String>, sink: Name, outside: &dyn Outside) {
-    let to = BrokenSink::new(Boxed(outside.sink(sink)));
-    values.sink_records(sink, to, |value: &String, at: BatchTime, out: &mut Records| {
-        out.push(None, Some(format!("{} {value}", at.as_ms()).as_bytes()));
-        Ok::<(), Infallible>(())
-    });
 }

@@ -30,6 +30,10 @@ pub(super) struct Plan {
     pub(super) operators: Vec<&'static str>,
     /// Compute windows over event time.
     pub(super) events: bool,
+    /// A function draws random numbers.
+    pub(super) draws: bool,
+    /// The sinks need no batch without output.
+    pub(super) leaves_out: bool,
     pub(super) interval_ms: u64,
     /// Save the changes of each batch, not only in full checkpoints.
     pub(super) saves_changes: bool,
@@ -57,6 +61,8 @@ impl Plan {
             changes: dice.below(2) == 0,
             operators: vec![vec![], vec![], vec!["window"], vec!["timeout"]].swap_remove(dice.below(4) as usize),
             events: false,
+            draws: false,
+            leaves_out: false,
             late_stops: false,
             interval_ms: 1000,
             saves_changes: dice.below(2) == 0,
@@ -67,6 +73,8 @@ impl Plan {
             plan.interval_ms = HOUR_MS;
         }
         plan.events = plan.operators.is_empty() && !plan.changes && !plan.copies && dice.below(2) == 0;
+        plan.draws = !plan.changes && !plan.events;
+        plan.leaves_out = plan.draws && !plan.copies && dice.below(2) == 0;
         plan.recovery_attempts.take_if(|_| dice.below(3) == 0);
         plan.late_stops = dice.below(3) == 0;
         plan

@@ -164,43 +164,53 @@ impl Sink for UnreliableSink {
 }
 
 /// A boxed sink of any type.
-pub(super) struct Boxed(pub(super) Box<dyn Sink>);
+pub(super) struct Boxed {
+    pub(super) sink: Box<dyn Sink>,
+    /// It needs no batch without output.
+    pub(super) may_be_left_out: bool,
+}
 
 impl Sink for Boxed {
     fn guarantee(&self) -> Guarantee {
-        self.0.guarantee()
+        self.sink.guarantee()
     }
     fn describe(&self) -> String {
-        self.0.describe()
+        self.sink.describe()
+    }
+    fn idle_until(&self) -> Option<BatchTime> {
+        self.may_be_left_out.then_some(BatchTime::NEVER)
+    }
+    fn transaction(&self) -> Option<u64> {
+        self.sink.transaction()
     }
     fn takes_several_batches(&self) -> bool {
-        self.0.takes_several_batches()
+        self.sink.takes_several_batches()
     }
     fn read_cursor(&mut self, start: &SinkStart) -> Result<Option<Cursor>> {
-        self.0.read_cursor(start)
+        self.sink.read_cursor(start)
     }
     fn fence(&mut self, start: &SinkStart) -> Result<Option<Cursor>> {
-        self.0.fence(start)
+        self.sink.fence(start)
     }
     fn remember(&self) -> Vec<u8> {
-        self.0.remember()
+        self.sink.remember()
     }
     fn begin(&mut self, batch: BatchTime, positions: &[SourcePositions]) -> Result<()> {
-        self.0.begin(batch, positions)
+        self.sink.begin(batch, positions)
     }
     fn write(&mut self, batch: BatchTime, records: Records) -> Result<()> {
-        self.0.write(batch, records)
+        self.sink.write(batch, records)
     }
     fn prepare(&mut self, cursor: &Cursor) -> Result<()> {
-        self.0.prepare(cursor)
+        self.sink.prepare(cursor)
     }
     fn commit(&mut self) -> Result<()> {
-        self.0.commit()
+        self.sink.commit()
     }
     fn abort(&mut self) -> Result<()> {
-        self.0.abort()
+        self.sink.abort()
     }
     fn close(&mut self) {
-        self.0.close();
+        self.sink.close();
     }
 }

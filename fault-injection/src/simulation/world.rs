@@ -67,6 +67,8 @@ pub(super) struct World {
     pub(super) outside: Box<dyn Outside>,
     /// Number of further calls of the user function that will fail.
     pub(super) failing: Arc<AtomicU64>,
+    /// Number of random draws so far, which seeds the next one.
+    pub(super) drawn: Arc<AtomicU64>,
     pub(super) process: Option<(u32, Running)>,
     pub(super) healed: bool,
     fed: u64,
@@ -144,6 +146,7 @@ impl World {
             input: Input::new(PARTITIONS),
             producers: Producers::default(),
             failing: Arc::default(),
+            drawn: Arc::default(),
             process: None,
             healed: false,
             fed: 0,
@@ -372,7 +375,7 @@ impl World {
                 continue;
             }
             let Some(committed) = self.outside.cursor(sink).map(|cursor| cursor.batch.as_ms()) else { continue };
-            if snapshot > committed {
+            if snapshot > committed && !self.plan.leaves_out {
                 return Err(format!("S > C: checkpoint {snapshot} ms, sink `{sink}` has committed {committed} ms"));
             }
             if committed > planned.max(snapshot) && self.other.is_none() {

@@ -176,26 +176,22 @@ fn equal_keys_meet_in_one_task_and_arrive_as_they_were_written() {
 }
 
 #[test]
-fn a_replay_that_differs_after_a_machine_dependent_operator_continues_and_is_counted() {
+fn a_task_continues_after_a_kill_on_a_machine_that_computes_other_results() {
     let on = |cpu: u64| -> Arc<Program> {
-        Arc::new(move |pairs, _| {
-            let network = pairs.global_state("network", "", 0_u64, |_, _, _| Ok(Some(1)));
-            network.machine_dependent().changes().map(move |key| (key, cpu))
-        })
+        Arc::new(move |pairs, _| pairs.fold_state("sums", 0, move |sum, value| sum + value * cpu))
     };
     let mut app = Application::new(1, UNLIMITED, |pairs, _| pairs);
     app.settings = |builder| {
         let hooks = TestHooks { unsaved_limit: Some(Duration::MAX), ..TestHooks::default() };
         builder.checkpoint_interval(minutes(60)).test_hooks(hooks)
     };
-    app.program = on(0);
-    app.start(0..1);
-    app.write([(1, 1)]);
-    app.await_output("out", 1);
-    app.program = on(1);
-    app.start(0..1);
-    app.tick(1);
-    assert!(app.running[&0].0.prometheus().contains("replay_on_other_cpu"));
+    for (cpu, results) in [(1, 1), (10, 2)] {
+        app.program = on(cpu);
+        app.start(0..1);
+        app.write([(1, 1)]);
+        app.await_output("out", results);
+    }
+    assert_eq!(app.output("out"), [(1, 1), (1, 11)]);
 }
 
 #[test]

@@ -140,21 +140,6 @@ fn no_record_is_blamed_for_a_failure_of_the_whole_batch() {
 }
 
 #[test]
-fn a_mismatch_is_accepted_once_and_counted() {
-    let bench = Bench::replaying();
-    let pipeline =
-        |pairs: Pairs<'_>, rate| sums(pairs.map_values(move |value| value * rate)).sink("out", bench.collection.sink());
-    Life::start(&bench, &|pairs| pipeline(pairs, 2)).batch(&[(1, 100)]);
-    let advice = format!("`millpond accept {} --batch 1000`", pond(&bench).display());
-    assert_has(&error_at_start(&bench, &|pairs| pipeline(pairs, 3)), &[&advice]);
-    Order::Accept { batch: BatchTime::from_ms(1000) }.give(pond(&bench)).unwrap();
-    let metrics = Life::start(&bench, &|pairs| pipeline(pairs, 3)).batch(&[(1, 1)]).running.prometheus();
-    assert_has(&metrics, &["millpond_accepted_mismatches_total{application=\"conformance\",operator=\"out\"} 1"]);
-    assert_eq!((output::<Pair>(&bench.collection, "out"), &*outcomes(&bench)), (vec![(1, 200), (1, 303)], "Done"));
-    assert_has(&error_at_start(&bench, &|pairs| pipeline(pairs, 4)), &["--batch 2000"]);
-}
-
-#[test]
 fn an_order_expires_and_one_of_a_newer_program_is_called_newer() {
     let bench = Bench::new();
     let pipeline = |pairs: Pairs<'_>| shares(pairs).sink("out", bench.collection.sink());

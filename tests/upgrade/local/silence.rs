@@ -107,7 +107,20 @@ fn lines(fixture: &Fixture, sink: &str, start: &str) -> Vec<String> {
     lines.filter_map(|(_, line)| Some(line.strip_prefix(start)?.to_owned())).collect()
 }
 
-fn resume(fixture: &Fixture, is_apart: bool) {
+/// Starts today's program, which dies at the `passes`th time that it reaches a point.
+fn start_and_die(point: &str, passes: &str, control: &str) {
+    let (passed, passes) = (AtomicUsize::new(0), passes.parse::<usize>().expect("a number"));
+    let die = move || {
+        if passed.fetch_add(1, Ordering::SeqCst) + 1 == passes {
+            kill_self();
+        }
+    };
+    fail::cfg_callback(point, die).and(fail::cfg(control, "return")).expect("failpoints");
+    Program::start(Path::new("."), 25, None).running.stop_gracefully().expect("it stops");
+}
+
+/// `kills` are the arguments of [`start_and_die`] for the first starts.
+fn resume(fixture: &Fixture, is_apart: bool, kills: &[[&str; 3]]) {
     let batches = SINKS.map(|sink| committed_to_files(&fixture.path(sink)).expect("intact").expect("a cursor").batch);
     assert_eq!(batches[0] != batches[1], is_apart);
     let ahead = SINKS[usize::from(batches[0] < batches[1])];
@@ -115,6 +128,7 @@ fn resume(fixture: &Fixture, is_apart: bool) {
     assert_eq!(lines(fixture, ahead, "plain ").is_empty(), has_edition());
     let ticks = lines(fixture, ahead, "tick ").len();
 
+    kills.iter().for_each(|kill| fixture.run(Ending::Killed, kill));
     let program = Program::start(fixture.directory(), 29, None);
     program.batch(30, &[100, 101, 102]);
     program.batch(31, &[110]);
@@ -127,31 +141,49 @@ fn resume(fixture: &Fixture, is_apart: bool) {
     }
 }
 
-fn test(name: &str, commits: usize, ending: Ending) {
+fn test(name: &str, commits: usize, ending: Ending, kills: &[[&str; 3]]) {
     let scenario = Scenario {
         name,
         covers: &[],
-        program: &|child| begin((child.ending == Ending::Killed).then_some(commits)),
+        program: &|child| match &child.arguments[..] {
+            [point, passes, control] => start_and_die(point, passes, control),
+            _ => begin((child.ending == Ending::Killed).then_some(commits)),
+        },
         write: &|fixture| {
             fixture.run(fixture.ending, &[]);
             fs::remove_dir_all(fixture.path("pond/live")).expect("every start deletes it");
         },
-        resume: &|fixture| resume(fixture, commits < SINKS.len()),
+        resume: &|fixture| resume(fixture, commits < SINKS.len(), kills),
     };
     scenario.test(ending);
 }
 
 #[test]
 fn a_window_that_has_closed_in_a_silence_comes_once_after_a_kill() {
-    test("silence", 2, Ending::Killed);
+    test("silence", 2, Ending::Killed, &[]);
 }
 
 #[test]
 fn a_window_that_has_closed_in_a_silence_comes_once_after_a_stop() {
-    test("silence", 2, Ending::Stopped);
+    test("silence", 2, Ending::Stopped, &[]);
 }
 
 #[test]
 fn a_sink_that_a_kill_has_left_behind_gets_the_same_results_as_the_other() {
-    test("sinks-apart", 1, Ending::Killed);
+    test("sinks-apart", 1, Ending::Killed, &[]);
+}
+
+#[test]
+fn nc10_each_sink_has_each_result_once_if_the_first_starts_are_killed_too() {
+    for kill in
+        [["recovery-state-opened", "1", "none"], ["files-renamed", "1", "none"], ["manifest-renamed", "2", "none"]]
+    {
+        test("sinks-apart", 1, Ending::Killed, &[kill]);
+    }
+}
+
+#[test]
+#[should_panic = "in second"]
+fn control_nc10_fails_if_plans_without_results_are_skipped() {
+    test("sinks-apart", 1, Ending::Killed, &[["manifest-renamed", "1", "break-earlier-plans-skipped"]]);
 }

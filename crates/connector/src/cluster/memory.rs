@@ -195,6 +195,14 @@ impl TaskLog for MemoryLog {
         records.iter().try_for_each(|(position, (_, record))| visit(*position, record))
     }
 
+    fn read_part(&self, _: bool, first: &dyn Fn(Range<u64>) -> u64, visit: &mut Visit<'_>) -> Result<()> {
+        let records = self.with(|task| task.log.records.clone());
+        let mut positions = records.keys().copied();
+        let from = positions.next().map_or(0, |low| first(low..positions.next_back().unwrap_or(low) + 1));
+        let mut wanted = records.iter().filter(|(position, _)| **position >= from);
+        wanted.try_for_each(|(position, (_, record))| visit(*position, record))
+    }
+
     fn tail(&self) -> Result<Box<dyn Tail>> {
         Ok(Box::new(MemoryTail { all: self.all.clone(), task: Some(self.task.number), ..MemoryTail::default() }))
     }

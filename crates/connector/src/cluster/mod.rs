@@ -113,6 +113,13 @@ pub trait TaskLog: Send + Sync + 'static {
         self.read(visit)
     }
 
+    /// Like [`read`](Self::read), or like [`read_final`](Self::read_final) if `is_final`. It may leave out the records before the
+    /// position that `first` chooses from the range of all. The default leaves out none, and does not call `first`.
+    fn read_part(&self, is_final: bool, first: &dyn Fn(Range<u64>) -> u64, visit: &mut Visit<'_>) -> Result<()> {
+        let _ = first;
+        if is_final { self.read_final(visit) } else { self.read(visit) }
+    }
+
     /// Returns a reader that begins with the oldest record.
     fn tail(&self) -> Result<Box<dyn Tail>>;
 

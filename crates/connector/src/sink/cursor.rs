@@ -7,58 +7,6 @@ const MAGIC: [u8; 4] = *b"MPCU";
 const VERSION: u8 = 1;
 const LENGTH: usize = 4 + 1 + 16 + 16 + 8 + 8 + 8 + 8 + 4;
 
-/// Number of records that a batch wrote to a sink, and the sum of their hashes. Independent of the records' order.
-///
-/// ```
-/// use millpond_connector::sink::Digest;
-/// let (mut forward, mut backward) = (Digest::default(), Digest::default());
-/// [3, 5].into_iter().for_each(|hash| forward.add(hash));
-/// [5, 3].into_iter().for_each(|hash| backward.add(hash));
-/// assert_eq!(forward, backward);
-/// assert_eq!(forward.count, 2);
-/// ```
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct Digest {
-    /// Wrapping sum of the record hashes.
-    pub sum: u64,
-    /// Number of records.
-    pub count: u64,
-}
-
-impl Digest {
-    /// Adds the hash of one record.
-    pub fn add(&mut self, hash: u64) {
-        self.sum = self.sum.wrapping_add(hash);
-        self.count += 1;
-    }
-
-    /// Adds all records of `other`.
-    ///
-    /// ```
-    /// use millpond_connector::BatchTime;
-    /// use millpond_connector::sink::Digest;
-    /// let (mut first, mut second) = (Digest::default(), Digest::default());
-    /// first.add(3);
-    /// second.add(5);
-    /// first.merge(second);
-    /// assert_eq!((first.sum, first.count), (8, 2));
-    /// assert_ne!(first.chain(0, BatchTime::from_ms(1000)), first.chain(0, BatchTime::from_ms(2000)));
-    /// ```
-    pub fn merge(&mut self, other: Digest) {
-        self.sum = self.sum.wrapping_add(other.sum);
-        self.count += other.count;
-    }
-
-    /// Returns the chain hash after `batch`, given the chain hash of the batches before it.
-    pub fn chain(self, previous: u64, batch: BatchTime) -> u64 {
-        let mut bytes = [0; 32];
-        for (part, value) in bytes.chunks_exact_mut(8).zip([previous, batch.as_ms(), self.sum, self.count]) {
-            part.copy_from_slice(&value.to_le_bytes());
-        }
-        xxhash_rust::xxh3::xxh3_64(&bytes)
-    }
-}
-
 /// The position that a sink commits in the same transaction as a batch's output.
 ///
 /// [`encode`](Cursor::encode) returns 73 bytes (docs/formats.md), for sinks that store cursors as bytes.
@@ -82,7 +30,7 @@ pub struct Cursor {
     pub batch: BatchTime,
     /// Hash of all plans up to this batch.
     pub plans: u64,
-    /// Chained digest of the sink's output up to this batch.
+    /// Stored and returned as it is. The engine writes 0, and ignores what it reads.
     pub digest: u64,
     /// Number of records that this batch wrote to this sink, which allows a partially written batch to be detected.
     pub records: u64,

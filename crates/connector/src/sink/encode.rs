@@ -75,7 +75,7 @@ impl<K: Display, V: Display> Encode<(K, V), KeyValue> for Text {
 
 impl<T: Serialize> Encode<T, ValueOnly> for Json {
     fn encode(&self, record: &T, out: &mut Records) -> Result<()> {
-        out.push_json(None, &Written::of(record)?);
+        out.push(None, Some(&Written::of(record)?.text));
         Ok(())
     }
 }
@@ -86,7 +86,7 @@ impl<K: Display, V: Serialize> Encode<(K, V), KeyValue> for KeyedJson {
         if out.has_tombstones && is_none::<V>(&json.text) {
             out.push(Some(key.as_bytes()), None);
         } else {
-            out.push_json(Some(key.as_bytes()), &json);
+            out.push(Some(key.as_bytes()), Some(&json.text));
         }
         Ok(())
     }

@@ -1,8 +1,8 @@
 //! The [`Sink`] trait, the cursor that a sink commits with each batch, and the encoded records that it writes.
 //!
 //! The engine calls a sink from a single thread, the committer. For each batch it calls `begin`, then `write` for each
-//! finished task, then `prepare` and `commit`; or `abort`. It calls `prepare` on all sinks before it calls `commit` on
-//! any, and begins a batch only after the previous one is committed.
+//! finished task, then `prepare` and `commit`; or `abort`. It calls `prepare` on all transactional sinks before it calls
+//! `commit` on any, and begins a batch only after the previous one is committed. The other sinks get a batch after those commits.
 
 mod cursor;
 mod encode;
@@ -11,7 +11,7 @@ mod mirror;
 mod records;
 mod stored;
 
-pub use cursor::{Cursor, Digest};
+pub use cursor::Cursor;
 pub use encode::{Encode, Encoded, EncodedSink, Json, KeyValue, KeyedJson, Text, ValueOnly};
 pub use format::{Binary, Format, is_option};
 pub use mirror::{EncodeRow, Mirror};
@@ -121,6 +121,18 @@ pub trait Sink: Send + 'static {
         false
     }
 
+    /// Returns a number that the sinks have in common which commit in one transaction. Known after [`read_cursor`](Sink::read_cursor).
+    #[doc(hidden)]
+    fn transaction(&self) -> Option<u64> {
+        None
+    }
+
+    /// Returns whether a commit would publish some of these positions, which then count as output.
+    #[doc(hidden)]
+    fn would_publish(&self, _: &[SourcePositions]) -> bool {
+        false
+    }
+
     /// Begins the output of `batch`. `positions` are the sources' positions after the batch. A sink may publish them
     /// for monitoring; Millpond never reads them back.
     fn begin(&mut self, batch: BatchTime, positions: &[SourcePositions]) -> Result<()>;
@@ -138,7 +150,8 @@ pub trait Sink: Send + 'static {
     }
 
     /// Returns the time before which the sink needs no batch without output; [`BatchTime::NEVER`] if it needs none. The engine asks
-    /// after each commit. It may then leave out such batches, and add some between the multiples of the interval during a backlog.
+    /// after each commit. It then leaves the sink out of such batches, and may add some between the multiples of the interval during a
+    /// backlog.
     /// Default: `None`, and the sink gets one batch for each interval.
     fn idle_until(&self) -> Option<BatchTime> {
         None

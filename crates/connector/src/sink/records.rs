@@ -1,12 +1,8 @@
-//! The encoded output of one task, stored in a single buffer, with its digest.
+//! The encoded output of one task, stored in a single buffer.
 
 use std::collections::BTreeMap;
 
-use xxhash_rust::xxh3::Xxh3;
-
-use super::Digest;
 use crate::error::Result;
-use crate::json::Written;
 
 const ABSENT: u32 = u32::MAX;
 /// Instead of a timestamp, for records without one.
@@ -23,7 +19,6 @@ const NO_TIME: u64 = u64::MAX;
 /// assert_eq!(records.len(), 2);
 /// let keys: Vec<_> = records.iter().map(|record| record.key()).collect();
 /// assert_eq!(keys, [Some(&b"ada"[..]), Some(&b"alan"[..])]);
-/// assert_eq!(records.digest().count, 2);
 /// ```
 #[derive(Clone, Debug, Default)]
 pub struct Records {
@@ -38,12 +33,9 @@ pub struct Records {
     notes: (Vec<u8>, Vec<usize>),
     /// The topics and partitions of the first records; empty unless one is set.
     routes: Vec<(Span, Option<u32>)>,
-    /// The indexes of the headers that the digest leaves out, in order.
-    unchecked: Vec<u32>,
     pub(super) has_tombstones: bool,
-    /// Only the digest is needed.
+    /// No sink gets them.
     is_dropped: bool,
-    digest: Digest,
     /// The record that is being encoded removes its key from a table.
     #[doc(hidden)]
     pub is_removal: bool,
@@ -151,7 +143,7 @@ impl Records {
         Records { has_tombstones, is_dropped: !is_written, ..Records::default() }
     }
 
-    /// Passes the key of the last record with `true`, and its value, unless they will not be written. The digest stays as it is.
+    /// Passes the key of the last record with `true`, and its value, unless they will not be written.
     #[doc(hidden)]
     pub fn complete_last(&mut self, complete: impl Fn(bool, &mut [u8]) -> Result<()>) -> Result<()> {
         let last = self.entries.last().filter(|_| !self.is_dropped);
@@ -160,7 +152,7 @@ impl Records {
         parts.try_for_each(|(is_key, span)| complete(is_key, &mut self.arena[span.start..][..span.len as usize]))
     }
 
-    /// Passes the records of each topic to a sink, in their order. `bytes` and `digest` stay those of all records.
+    /// Passes the records of each topic to a sink, in their order. `bytes` stays that of all records.
     #[doc(hidden)]
     pub fn for_each_topic(mut self, default: &str, mut write: impl FnMut(&str, &Records) -> Result<()>) -> Result<()> {
         if self.routes.is_empty() {
@@ -201,9 +193,10 @@ impl Records {
         self.entries.iter().map(|entry| RecordView { records: self, entry })
     }
 
-    /// Returns the number of records and the sum of their hashes.
-    pub fn digest(&self) -> Digest {
-        self.digest
+    /// Keeps the records for which `keeps` returns true. It is called once for each, in order.
+    #[doc(hidden)]
+    pub fn retain(&mut self, mut keeps: impl FnMut() -> bool) {
+        self.entries.retain(|_| keeps());
     }
 
     /// Appends a record without headers.
@@ -218,15 +211,7 @@ impl Records {
         writer.end();
     }
 
-    /// Appends JSON text. The digest covers its sorted form.
-    pub(super) fn push_json(&mut self, key: Option<&[u8]>, Written { text, sorted, .. }: &Written) {
-        match sorted {
-            Some(sorted) => self.push_described(key, sorted, text),
-            None => self.push(key, Some(text)),
-        }
-    }
-
-    /// Appends a record with a note from an encoder to its sink. The note is no output, and not part of the digest.
+    /// Appends a record with a note from an encoder to its sink. The note is no output.
     #[doc(hidden)]
     pub fn push_noted(&mut self, key: Option<&[u8]>, value: &[u8], note: &[&[u8]]) {
         self.note_next(note);
@@ -245,15 +230,6 @@ impl Records {
     #[doc(hidden)]
     pub fn stamp(&mut self, time_ms: Option<u64>) {
         self.stamp_ms = time_ms;
-    }
-
-    /// Appends a record whose digest covers `content` instead of its value, which is another form of that content.
-    #[doc(hidden)]
-    pub fn push_described(&mut self, key: Option<&[u8]>, content: &[u8], value: &[u8]) {
-        self.push(key, Some(content));
-        self.arena.truncate(self.arena.len() - content.len());
-        self.arena.extend_from_slice(value);
-        self.entries.last_mut().expect("it was just pushed").value.len = value.len() as u32;
     }
 
     /// Starts a record. [`RecordWriter::end`] appends it.
@@ -340,20 +316,17 @@ impl RecordWriter<'_> {
         })
     }
 
-    /// Adds a header that may differ in a replay, such as the id of a span.
+    /// The same as [`header`](Self::header).
     pub fn header_unchecked(self, name: &str, value: impl AsRef<[u8]>) -> Self {
-        self.records.unchecked.push(self.entry.headers.1);
         self.header(name, value)
     }
 
     /// Chooses one of the topics of a Kafka sink. Other sinks ignore it.
     ///
     /// ```
-    /// let [mut one, mut other] = [(); 2].map(|()| millpond_connector::sink::Records::new());
-    /// one.record().value("a coffee").topic("drinks").partition(2).header_unchecked("span", "1").end();
-    /// other.record().value("a coffee").topic("drinks").partition(2).header_unchecked("span", "2").end();
-    /// assert!(one.iter().all(|record| record.topic() == Some("drinks") && record.partition() == Some(2)));
-    /// assert_eq!(one.digest(), other.digest());
+    /// let mut records = millpond_connector::sink::Records::new();
+    /// records.record().value("a coffee").topic("drinks").partition(2).header_unchecked("span", "1").end();
+    /// assert!(records.iter().all(|record| record.topic() == Some("drinks") && record.partition() == Some(2)));
     /// ```
     pub fn topic(mut self, topic: &str) -> Self {
         self.route().0 = self.records.append(topic.as_bytes());
@@ -397,79 +370,13 @@ impl RecordWriter<'_> {
         {
             self = self.timestamp_ms(time_ms);
         }
-        let entry = self.entry;
-        let records = self.records;
-        let hash = record_hash(RecordView { records, entry: &entry });
-        records.digest.add(hash);
-        records.entries.push(entry);
+        self.records.entries.push(self.entry);
     }
-}
-
-/// Hashes a record. Lengths are included, so that records with the same bytes but different boundaries differ.
-fn record_hash(record: RecordView<'_>) -> u64 {
-    let mut content = content_hash(record);
-    if let Some((topic, partition)) = record.records.routes.get(record.entry.number as usize) {
-        let seed = content.wrapping_add(partition.map_or(u64::MAX, u64::from));
-        content = xxhash_rust::xxh3::xxh3_64_with_seed(topic.of(&record.records.arena).unwrap_or_default(), seed);
-    }
-    match record.timestamp_ms() {
-        Some(time_ms) => xxhash_rust::xxh3::xxh3_64_with_seed(&time_ms.to_le_bytes(), content),
-        None => content,
-    }
-}
-
-fn content_hash(record: RecordView<'_>) -> u64 {
-    let headers = record.headers();
-    if headers.len() == 0 {
-        // The common case avoids the streaming hasher: two short hashes, combined.
-        let key = record.key().map_or(0x9e37_79b9_7f4a_7c15, |key| xxhash_rust::xxh3::xxh3_64_with_seed(key, 1));
-        return record.value().map_or(!key, |value| xxhash_rust::xxh3::xxh3_64_with_seed(value, key));
-    }
-    let mut hasher = Xxh3::with_seed(2);
-    let mut part = |bytes: Option<&[u8]>| {
-        hasher.update(&bytes.map_or(u64::MAX, |bytes| bytes.len() as u64).to_le_bytes());
-        hasher.update(bytes.unwrap_or_default());
-    };
-    part(record.key());
-    part(record.value());
-    let is_checked = |index: &u32| record.records.unchecked.binary_search(index).is_err();
-    headers.zip(record.entry.headers.0..).filter(|(_, index)| is_checked(index)).for_each(|((name, value), _)| {
-        part(Some(name.as_bytes()));
-        part(value);
-    });
-    hasher.digest()
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    #[test]
-    fn the_digest_does_not_depend_on_order_and_tells_records_apart() {
-        let digest = |pairs: &[(&str, &str)]| {
-            let mut records = Records::new();
-            for (key, value) in pairs {
-                records.push(Some(key.as_bytes()), Some(value.as_bytes()));
-            }
-            records.digest()
-        };
-        assert_eq!(digest(&[("a", "1"), ("b", "2")]), digest(&[("b", "2"), ("a", "1")]));
-        assert_ne!(digest(&[("a", "1"), ("b", "2")]), digest(&[("a", "2"), ("b", "1")]));
-        assert_ne!(digest(&[("ab", "c")]), digest(&[("a", "bc")]));
-        assert_ne!(digest(&[("a", "1")]), digest(&[("a", "1"), ("a", "1")]));
-        let timed = |time_ms: Option<u64>| {
-            let mut records = Records::new();
-            let record = records.record().key("a").value("1");
-            if let Some(time_ms) = time_ms {
-                record.timestamp_ms(time_ms).end()
-            } else {
-                record.end()
-            }
-            records.digest()
-        };
-        assert_eq!(timed(None), digest(&[("a", "1")]));
-        assert!(timed(Some(1)) != timed(None) && timed(Some(1)) != timed(Some(2)));
-    }
 
     #[test]
     fn records_come_back_as_written() {

@@ -60,12 +60,6 @@ impl<S: Source + ?Sized> Source for Box<S> {
     fn prefetch(&mut self, prefetch: &Prefetch<'_>) {
         (**self).prefetch(prefetch);
     }
-    fn can_follow(&self) -> bool {
-        (**self).can_follow()
-    }
-    fn follow(&mut self, start: SourceStart) -> Result<()> {
-        (**self).follow(start)
-    }
     fn start(&mut self, start: SourceStart) -> Result<()> {
         (**self).start(start)
     }

@@ -203,20 +203,6 @@ pub trait Source: Send + 'static {
         let _ = prefetch;
     }
 
-    /// Returns whether the source implements [`follow`](Source::follow). Default: false.
-    fn can_follow(&self) -> bool {
-        false
-    }
-
-    /// Prepares to [`read`](Source::read) the plans of another process of a cluster, without receiving anything. If this process
-    /// takes the task over, the engine calls [`start`](Source::start) with the newest positions.
-    ///
-    /// # Errors
-    /// The source cannot follow, which is the default.
-    fn follow(&mut self, start: SourceStart) -> Result<()> {
-        Err(Error::configuration(format!("source `{}` cannot follow another process", start.name)))
-    }
-
     /// Connects and starts to receive. Waits for an unavailable server here, but no longer than the source's settings
     /// allow.
     ///

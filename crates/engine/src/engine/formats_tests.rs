@@ -27,7 +27,7 @@ f4 01 00 00 00 00 00 00                          # interval
 04 04 04 04 04 04 04 04 04 04 04 04 04 04 04 04
 01 00 00 00                                      # one sink
 03 00 00 00 6f 75 74                             # its name
-03 00 00 00 00 00 00 00                          # its chain of digests
+d0 07 00 00 00 00 00 00                          # its newest batch with output
 01                                               # introduced
 02 00 00 00 01 02                                # its own words
 02 00 00 00                                      # two sources
@@ -51,7 +51,7 @@ ac 0d 00 00 00 00 00 00                          # the last batch of their repla
 #[test]
 fn the_bytes_are_those_of_the_page() {
     let position = PartitionPosition { partition: "t/0".into(), position: vec![9] };
-    let mut manifest = Manifest {
+    let manifest = Manifest {
         application: "app".into(),
         deployment: [1; 16],
         batch: BatchTime::from_ms(3000),
@@ -63,10 +63,9 @@ fn the_bytes_are_those_of_the_page() {
         runs: vec![[4; 16]],
         sinks: vec![SinkState {
             name: "out".into(),
-            digest: 3,
+            written: BatchTime::from_ms(2000),
             introduced: true,
             absent: false,
-            may_differ: false,
             remembered: vec![1, 2],
         }],
         sources: vec![
@@ -80,9 +79,6 @@ fn the_bytes_are_those_of_the_page() {
         has_older_rows: Some(false),
     };
     check("the engine's section", &manifest.encode(), MANIFEST);
-    let before = manifest.encode();
-    manifest.sinks[0].may_differ = true;
-    assert!(before.into_iter().zip(manifest.encode()).filter(|(was, is)| was != is).eq([(1, 5)]));
 }
 
 const TASK_RECORD: &str = "\
@@ -91,7 +87,6 @@ const TASK_RECORD: &str = "\
 02 02 02 02 02 02 02 02 02 02 02 02 02 02 02 02  # run
 03 00 00 00 00 00 00 00                          # epoch
 e8 03 00 00 00 00 00 00                          # committed
-00 00 00 00 00 00 00 00                          # no digest
 01 00 00 00                                      # one checkpoint
 01 00 00 00 61                                   # its name
 00 00 00 00                                      # no successor

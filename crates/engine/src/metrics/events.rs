@@ -78,7 +78,6 @@ impl Metrics {
         memory_limit: u64,
     ) {
         parts.iter().filter(|part| part.is_source()).for_each(|part| self.add(&SKIPPED_RECORDS, &part.name, 0));
-        parts.iter().filter(|part| part.is_sink()).for_each(|part| self.add(&ACCEPTED_MISMATCHES, &part.name, 0));
         self.set(&BUILD, env!("CARGO_PKG_VERSION"), 1.0);
         self.set(&START, "", seconds(now_ms));
         self.set(&BATCH_INTERVAL, "", interval.as_secs_f64());
@@ -164,10 +163,6 @@ impl Metrics {
 
     pub(crate) fn skipped(&self, source: &str) {
         self.add(&SKIPPED_RECORDS, source, 1);
-    }
-
-    pub(crate) fn accepted_mismatch(&self, part: &str) {
-        self.add(&ACCEPTED_MISMATCHES, part, 1);
     }
 
     pub(crate) fn checkpointed(&self, took: Duration, bytes: u64) {

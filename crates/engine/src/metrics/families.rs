@@ -59,8 +59,6 @@ families! {
     UNMATCHED_RECORDS: Counter "millpond_unmatched_records_total" "operator",
         "Records that an inner join dropped, because they had no partner.";
     SKIPPED_RECORDS: Counter "millpond_skipped_records_total" "source", "Records that an order or dead_letters has left out.";
-    ACCEPTED_MISMATCHES: Counter "millpond_accepted_mismatches_total" "operator",
-        "Replays that differed from what was committed, and were accepted.";
     LATE_RECORDS: Counter "millpond_late_records_total" "operator", "Records that came too late for their windows.";
     LATE_BY_PACING: Counter "millpond_late_by_pacing_records_total" "operator",
         "Late records that would have counted if silence had not advanced the watermark.";

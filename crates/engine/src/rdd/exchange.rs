@@ -48,7 +48,8 @@ impl<B: Send + 'static> Exchange<B> {
         readers: usize,
         fill: impl Fn(&Rdd<'static, T>, usize, &Task) -> Result<Vec<B>> + Send + Sync + 'static,
     ) -> Self {
-        let may_refill = parent.env.data_set || readers == 1;
+        let may_refill =
+            parent.env.data_set || readers == 1 || millpond_connector::controls::broken("break-bucket-refilled");
         let (op, parent) = (parent.op.0.clone(), parent.unbound());
         let fill: Fill = Box::new(move |m, task| {
             let mut buckets: Vec<AnyBucket> = Vec::with_capacity(readers);

@@ -39,12 +39,6 @@ pub(crate) trait AnySource: Send {
     }
     fn expect_use(&mut self, _: Use<'_>) {}
     fn prefetch(&mut self, _: &Prefetch<'_>) {}
-    fn can_follow(&self) -> bool {
-        false
-    }
-    fn follow(&mut self, start: SourceStart) -> Result<()> {
-        Err(Error::configuration(format!("source `{}` cannot follow another process", start.name)))
-    }
     fn start(&mut self, start: SourceStart) -> Result<()>;
     fn plan(&mut self, request: &PlanRequest) -> Result<Plan>;
     fn pending_since(&mut self, _: &PlanRequest) -> Result<Option<BatchTime>> {

@@ -49,7 +49,6 @@ erased! {
     relays_pushes(&Self) -> bool;
     deduplicates_for(&Self) -> Option<Duration>;
     replay(&Self) -> Replay;
-    can_follow(&Self) -> bool;
     inherit(&Self, former: FormerPositions<'_>) -> Result<Vec<PartitionPosition>>;
     check_start(&Self, positions: &[PartitionPosition]) -> Result<()>;
     seek(&Self, position: &[u8], to: SeekTo) -> Result<Vec<u8>>;
@@ -71,7 +70,6 @@ erased! {
     reload(&mut Self) -> bool;
     expect_use(&mut Self, usage: Use<'_>);
     prefetch(&mut Self, prefetch: &Prefetch<'_>);
-    follow(&mut Self, start: SourceStart) -> Result<()>;
     start(&mut Self, start: SourceStart) -> Result<()>;
     plan(&mut Self, request: &PlanRequest) -> Result<Plan>;
     pending_since(&mut Self, request: &PlanRequest) -> Result<Option<BatchTime>>;

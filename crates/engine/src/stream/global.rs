@@ -200,19 +200,6 @@ impl<'g, S: Value + Sync> GlobalState<'g, S> {
         });
         self
     }
-
-    /// Declares that what readers compute from the value can differ between machines (ML8). If a replay gives a sink downstream
-    /// other output than it has committed, the context then counts the incident `replay_on_other_cpu` instead of stopping.
-    ///
-    /// ```
-    /// # fn f(network: millpond::stream::GlobalState<'_, Vec<u8>>) {
-    /// let network = network.machine_dependent();
-    /// # }
-    /// ```
-    pub fn machine_dependent(self) -> Self {
-        self.stream.graph.with_parts(|parts| parts.machine_dependent.push(self.stream.label.clone()));
-        self
-    }
 }
 
 impl<S> fmt::Debug for GlobalState<'_, S> {

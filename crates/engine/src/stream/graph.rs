@@ -119,11 +119,6 @@ impl Graph<'_> {
             parts.fingerprint.place(&name, placement);
         }
         parts.is_divided = self.cluster().is_some();
-        for part in &parts.named {
-            if part.upstream.iter().any(|name| parts.machine_dependent.contains(name)) {
-                parts.machine_dependent.push(part.name.clone());
-            }
-        }
         parts.outputs.extend(parts.served.iter().filter_map(|unread| unread()));
         parts.served.clear();
         if parts.outputs.is_empty() {

@@ -67,9 +67,7 @@ pub(crate) struct GraphParts {
     pub(crate) has_answers: bool,
     /// The slides of the windows.
     pub(crate) slides_ms: Vec<u64>,
-    /// Parts whose results can differ between machines. `finish` adds all parts downstream.
-    pub(crate) machine_dependent: Vec<Arc<str>>,
-    /// An output that has effects outside of sinks, which a follower would repeat.
+    /// An output that has effects outside of sinks.
     pub(crate) with_effects: Option<Arc<str>>,
     pub(crate) epoch: super::Epoch,
     pub(crate) outside: Arc<super::Outside>,

@@ -235,11 +235,9 @@ impl<V: Serialize + DeserializeOwned> Wire<V> {
             key.push(0);
             key[0] = append_key(key)?;
             codec::encode(head, whole)?;
-            encoded.extend_from_slice(whole);
             self.0.encode_stable(value, encoded)?;
-            Shaped::write(keys.map(KeyCodec::shape), self.0.shape(), &encoded[whole.len()..], whole)?;
-            // A replay by a program with one more variant must have the same digest.
-            out.push_described(Some(key), encoded, whole);
+            Shaped::write(keys.map(KeyCodec::shape), self.0.shape(), encoded, whole)?;
+            out.push(Some(key), Some(whole));
             Ok(())
         })
     }

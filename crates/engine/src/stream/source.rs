@@ -51,7 +51,6 @@ struct Guarded {
     name: Arc<str>,
     kind: &'static str,
     replay: Replay,
-    can_follow: bool,
     surveys: bool,
     source: UserCode<Box<dyn Erased>>,
     events: Option<SourceEvents>,
@@ -66,7 +65,6 @@ impl Guarded {
             name,
             kind,
             replay,
-            can_follow: source.can_follow(),
             surveys: false,
             source: UserCode::new(source),
             events: None,
@@ -142,12 +140,6 @@ impl AnySource for Guarded {
         {
             tracing::warn!(source = %self.name, %error, "a source could not fetch ahead");
         }
-    }
-    fn can_follow(&self) -> bool {
-        self.can_follow
-    }
-    fn follow(&mut self, start: SourceStart) -> Result<()> {
-        self.call(Place::SourceStart, |source| source.follow(start))
     }
     fn start(&mut self, start: SourceStart) -> Result<()> {
         self.events = Some(start.events.clone());

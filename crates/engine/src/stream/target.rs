@@ -1,11 +1,12 @@
-//! Hands the output of a batch to a sink in order, and computes its digest.
+//! Hands the output of a batch to a sink in order, and counts it.
 
 use std::collections::BTreeMap;
 use std::io::Read;
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use millpond_connector::error::Result;
-use millpond_connector::sink::{Digest, Records};
+use millpond_connector::sink::Records;
 use millpond_connector::time::BatchTime;
 use millpond_wal::durable::failed;
 use tempfile::TempPath;
@@ -16,11 +17,13 @@ use crate::rdd::Storage;
 /// Where the output of one batch to one sink goes.
 pub(crate) struct OutputTarget {
     order: Mutex<Order>,
-    /// Takes the output of a finished task of a batch; `None` where the sink has committed the batch: only the digest is computed.
+    /// Takes the output of a finished task of a batch; `None` if the output is dropped.
     send: Option<HandRecords>,
+    /// Number of records that it has taken.
+    sent: AtomicU64,
     /// A task keeps about this much of its output in memory, and the rest on disk.
     pub(super) piece_bytes: usize,
-    /// Not even the digest is needed, so records are not encoded.
+    /// The sink has committed the batch, so records are not even encoded.
     pub(super) is_unused: bool,
 }
 
@@ -73,7 +76,6 @@ type HandRecords = Box<dyn Fn(BatchTime, Records) + Send + Sync>;
 /// Outputs go to the sink in the order of the partitions: what ends early waits for those before it.
 #[derive(Default)]
 struct Order {
-    digest: Digest,
     largest_bytes: usize,
     next: usize,
     early: BTreeMap<usize, (Vec<Spilled>, Records)>,
@@ -91,19 +93,26 @@ impl OutputTarget {
     }
 
     pub(crate) fn in_pieces(send: Option<HandRecords>, piece_bytes: usize) -> Arc<Self> {
-        Arc::new(OutputTarget { order: Mutex::default(), send, piece_bytes, is_unused: false })
+        Arc::new(OutputTarget { order: Mutex::default(), sent: AtomicU64::new(0), send, piece_bytes, is_unused: false })
     }
 
     pub(crate) fn unused() -> Arc<Self> {
-        Arc::new(OutputTarget { order: Mutex::default(), send: None, piece_bytes: usize::MAX, is_unused: true })
+        Arc::new(OutputTarget {
+            order: Mutex::default(),
+            sent: AtomicU64::new(0),
+            send: None,
+            piece_bytes: usize::MAX,
+            is_unused: true,
+        })
     }
 
     pub(super) fn is_written(&self) -> bool {
         self.send.is_some()
     }
 
-    pub(crate) fn digest(&self) -> Digest {
-        self.lock().digest
+    /// Returns the number of records that were handed to the sink.
+    pub(crate) fn sent(&self) -> u64 {
+        self.sent.load(Ordering::Relaxed)
     }
 
     /// Returns the size of the largest output of a task.
@@ -119,11 +128,6 @@ impl OutputTarget {
 
     fn take(&self, batch: BatchTime, partition: usize, spilled: Vec<Spilled>, records: Records) -> Result<()> {
         let mut order = self.lock();
-        spilled
-            .iter()
-            .map(|piece| &piece.records)
-            .chain([&records])
-            .for_each(|piece| order.digest.merge(piece.digest()));
         let bytes = records.bytes() + spilled.iter().map(|piece| piece.bytes).sum::<usize>();
         order.largest_bytes = order.largest_bytes.max(bytes);
         order.early.insert(partition, (spilled, records));
@@ -145,16 +149,12 @@ impl OutputTarget {
         is_next
     }
 
-    /// Hands records to the sink without adding them to the digest.
+    /// Hands records to the sink at once.
     pub(super) fn pass(&self, batch: BatchTime, records: Records) {
         if let Some(send) = &self.send {
+            self.sent.fetch_add(records.len() as u64, Ordering::Relaxed);
             send(batch, records);
         }
-    }
-
-    /// Adds to the digest.
-    pub(super) fn count(&self, digest: Digest) {
-        self.lock().digest.merge(digest);
     }
 
     fn lock(&self) -> MutexGuard<'_, Order> {

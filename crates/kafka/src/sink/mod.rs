@@ -387,6 +387,14 @@ impl Sink for KafkaSink {
         }
     }
 
+    fn transaction(&self) -> Option<u64> {
+        self.joined.as_ref().map(|joined| Arc::as_ptr(&joined.group).addr() as u64)
+    }
+
+    fn would_publish(&self, positions: &[SourcePositions]) -> bool {
+        self.joined.as_ref().is_some_and(|joined| joined.group.has_new_offsets(positions))
+    }
+
     fn begin(&mut self, batch: BatchTime, positions: &[SourcePositions]) -> Result<()> {
         let Some(joined) = self.joined()? else { return Ok(()) };
         joined.group.begin(&joined.name, batch, positions)

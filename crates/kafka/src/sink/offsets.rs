@@ -71,6 +71,12 @@ impl SentOffsets {
 }
 
 impl Group {
+    /// Returns whether a transaction would commit some of these offsets.
+    pub(super) fn has_new_offsets(&self, positions: &[SourcePositions]) -> bool {
+        let (offsets, now) = (&mut self.state().offsets, self.clients.now());
+        !offsets.rests(now) && !offsets.changed(positions, self.cluster, now).is_empty()
+    }
+
     /// Adds changed offsets to the transaction and returns those that were accepted. If the broker rejects them, output
     /// is committed without offsets for a while.
     pub(super) fn send_changed_offsets(

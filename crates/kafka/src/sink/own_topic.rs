@@ -275,6 +275,17 @@ impl OwnTopic {
         self.read(low, end, visit)
     }
 
+    /// Reads the records from the offset that `first` chooses in the range of all. `is_final` waits until every transaction is decided.
+    pub(crate) fn read_part(
+        &self,
+        is_final: bool,
+        first: impl FnOnce(i64, i64) -> i64,
+        visit: &mut VisitRecord<'_>,
+    ) -> Result<()> {
+        let (low, end) = if is_final { self.final_range() } else { self.committed_range() }?;
+        self.read(first(low, end).max(low), end, visit)
+    }
+
     /// Folds the last records: enough of them to have each key, if the topic has it. `is_final` waits until every transaction is decided.
     pub(crate) fn read_newest<T: Default>(
         &self,

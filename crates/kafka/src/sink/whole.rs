@@ -67,7 +67,7 @@ impl<K, V> KafkaOutput<K, V> {
         self
     }
 
-    /// Adds a header that may differ in a replay, such as the id of a span.
+    /// Adds a header that follows those of [`header`](Self::header).
     pub fn header_unchecked(mut self, name: impl Into<String>, value: impl Into<Vec<u8>>) -> Self {
         self.unchecked_headers.push((name.into(), value.into()));
         self

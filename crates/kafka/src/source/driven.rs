@@ -88,26 +88,14 @@ impl<D: Decode> Source for KafkaSource<D> {
         }
     }
 
-    fn can_follow(&self) -> bool {
-        true
-    }
-
-    fn follow(&mut self, start: SourceStart) -> Result<()> {
-        self.options.check()?;
-        self.running = Some(Running::following(Arc::new(self.options.clone()), &start));
-        Ok(())
-    }
-
     /// May be called again after a failure. Received records are dropped and read again.
     fn start(&mut self, start: SourceStart) -> Result<()> {
         let prefetched = self.prefetched.take();
-        // A follower has fetched ahead what it has not computed yet.
-        let follower = self.running.as_mut().and_then(|running| running.follower.take());
         self.stop();
         self.options.check()?;
         let running =
             Running::start(Arc::new(self.options.clone()), start, &self.metrics, prefetched, self.decoder.lookups())?;
-        self.running.insert(running).follower = follower;
+        self.running = Some(running);
         Ok(())
     }
 

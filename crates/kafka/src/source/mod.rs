@@ -9,7 +9,6 @@ mod damage;
 mod discovery;
 mod driven;
 mod fetcher;
-mod follow;
 mod given;
 pub(crate) mod groups;
 mod keyed;

@@ -17,7 +17,7 @@ use super::content::{StoredRecord, decode_records, wrong_count};
 use super::keyed::misplaced;
 use super::metrics::KafkaSourceMetrics;
 use super::queues::{DECODED_BYTES, Held, Key};
-use super::replay::{ReadRange, Wanted};
+use super::replay::{Replayer, Wanted};
 use crate::messages::MessageView;
 use crate::position::partition_name;
 
@@ -30,7 +30,7 @@ pub(crate) enum Content {
     /// In log blocks.
     Logged { log: BlockLog, blocks: Vec<BlockId> },
     /// On the broker.
-    AtBroker { replayer: Arc<dyn ReadRange>, wanted: Wanted, replayed: Replayed },
+    AtBroker { replayer: Arc<Replayer>, wanted: Wanted, replayed: Replayed },
     /// Fed by a test.
     Fed(Vec<FedRecord>),
 }

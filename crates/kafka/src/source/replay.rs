@@ -50,12 +50,6 @@ pub(super) const SEEK_LIMIT: Duration = Duration::from_secs(5);
 /// Receives a record.
 pub(crate) type Visit<'a> = dyn FnMut(MessageView<'_>) -> Result<()> + 'a;
 
-/// Reads planned ranges from the brokers.
-pub(crate) trait ReadRange: Send + Sync {
-    /// Passes the records of a range to `each` in order. Returns their number.
-    fn read(&self, wanted: &Wanted, each: &mut Visit<'_>) -> Result<u64>;
-}
-
 /// Replays planned ranges of one source.
 pub(crate) struct Replayer {
     consumer: Arc<Consumer>,
@@ -128,7 +122,7 @@ impl Replayer {
         })
     }
 
-    /// Begins to fetch a range, so that [`read`](ReadRange::read) need not wait for it.
+    /// Begins to fetch a range, so that [`read`](Self::read) need not wait for it.
     pub(crate) fn prefetch(&self, wanted: &Wanted) -> Result<()> {
         if wanted.start == wanted.end || wanted.position.cluster != self.cluster {
             return Ok(());
@@ -142,10 +136,9 @@ impl Replayer {
         }
         Ok(())
     }
-}
 
-impl ReadRange for Replayer {
-    fn read(&self, wanted: &Wanted, each: &mut Visit<'_>) -> Result<u64> {
+    /// Passes the records of a range to `each` in order. Returns their number.
+    pub(super) fn read(&self, wanted: &Wanted, each: &mut Visit<'_>) -> Result<u64> {
         if wanted.start == wanted.end {
             return Ok(0);
         }

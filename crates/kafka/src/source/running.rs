@@ -20,14 +20,13 @@ use super::answers::Answers;
 use super::blocks;
 use super::compaction::LoggedTopics;
 use super::fetcher::{Fetcher, Task, Waker};
-use super::follow::Follower;
 use super::groups::Lag;
 use super::metrics::KafkaSourceMetrics;
 use super::options::Options;
 use super::partition::Content;
 use super::prefetch::{Prefetched, replay_of};
 use super::queues::{Key, LiveBatches, Queues, Shared, queue_at, stored};
-use super::replay::{REPLAY_WAIT_MS, ReadRange, Replayer, Wanted};
+use super::replay::{REPLAY_WAIT_MS, Replayer, Wanted};
 use super::starting::absent_partitions;
 use super::survey::{load, surveyor};
 use crate::position::{Position, decode_all, parse_partition_name};
@@ -48,8 +47,6 @@ pub(super) struct Running {
     batches: LiveBatches,
     lag: Lag,
     replayer: Option<Arc<Replayer>>,
-    /// Reads the plans of another process.
-    pub(super) follower: Option<Follower>,
     prefetched: Option<Prefetched>,
     /// Remaining time that missed batches may wait for their records.
     patience: Duration,
@@ -62,13 +59,6 @@ impl Drop for Running {
 }
 
 impl Running {
-    /// Returns a source that reads the plans of another process, and makes none.
-    pub(super) fn following(options: Arc<Options>, start: &SourceStart) -> Self {
-        let mut running = Running::idle(Arc::clone(&options), start);
-        running.follower = Some(Follower::new(options, start));
-        running
-    }
-
     fn idle(options: Arc<Options>, start: &SourceStart) -> Self {
         Running {
             load: load(&options, start),
@@ -85,7 +75,6 @@ impl Running {
             batches: LiveBatches::default(),
             lag: Lag::default(),
             replayer: None,
-            follower: None,
             prefetched: None,
             patience: BACKLOG_PATIENCE,
         }
@@ -161,17 +150,6 @@ impl Running {
         let (mut blocks, replayed) = (plan.blocks.iter().copied(), Replayed::within(self.blocks.budget()));
         let mut parts = Vec::with_capacity(plan.positions.len());
         let partitions = with_ranges(decode_all(&plan.positions)?, decode_ranges(&plan.read)?)?;
-        let followed = self.follower.as_mut().map(|follower| {
-            let ranges = partitions.iter().map(|((topic, partition, position), range)| {
-                let empty = (position.next, position.next, 0);
-                let (start, end, records) =
-                    range.as_ref().map_or(empty, |range| (range.start, range.end, range.records));
-                Wanted::new((topic[..].into(), *partition), *position, start, end, records)
-            });
-            let batch = follower.batch(ranges.collect());
-            close(follower.take_idle());
-            batch
-        });
         for ((topic, partition, position), range) in partitions {
             let (key, is_at_end): (Key, bool) = ((topic.into(), partition), position.is_caught_up());
             let Some(range) = range else {
@@ -179,7 +157,7 @@ impl Running {
                 continue;
             };
             let of_range = blocks.by_ref().take(range.blocks as usize).collect();
-            let content = self.content(&key, position, &range, of_range, &replayed, followed.clone())?;
+            let content = self.content(&key, position, &range, of_range, &replayed)?;
             parts.push((key, range.records, is_at_end, content));
         }
         Ok(parts)
@@ -192,7 +170,6 @@ impl Running {
         range: &PlannedRange,
         blocks: Vec<BlockId>,
         replayed: &Replayed,
-        followed: Option<Arc<dyn ReadRange>>,
     ) -> Result<Content> {
         if let Some(held) = self.batches.take(key, range) {
             return Ok(Content::Held(held));
@@ -203,11 +180,11 @@ impl Running {
         }
         let PlannedRange { start, end, records, .. } = *range;
         let wanted = Wanted::new(key.clone(), position, start, end, records);
-        let replayer = followed.map_or_else(|| self.replayer(), Ok)?;
+        let replayer = self.replayer()?;
         Ok(Content::AtBroker { replayer, wanted, replayed: replayed.clone() })
     }
 
-    fn replayer(&mut self) -> Result<Arc<dyn ReadRange>> {
+    fn replayer(&mut self) -> Result<Arc<Replayer>> {
         if let Some(replayer) = &self.replayer {
             return Ok(replayer.clone());
         }
@@ -228,7 +205,6 @@ impl Running {
         if self.batches.release(committed) {
             close(self.replayer.take());
             close(self.prefetched.take());
-            close(self.follower.take());
         }
         self.wake_fetcher();
     }

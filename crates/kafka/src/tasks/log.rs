@@ -1,6 +1,7 @@
-//! The plans of a task, in its partition of the task topic, from which another machine continues; and the topics of shuffles.
+//! The plans and results of a task, in its partition of the task topic, from which another machine continues; and the topics of shuffles.
 
 use std::convert::Infallible;
+use std::ops::Range;
 use std::sync::{Arc, Mutex, PoisonError};
 
 use millpond_connector::cluster::{Shuffle, Shuffled, Tail, Task, TaskLog, Visit};
@@ -114,6 +115,12 @@ impl TaskLog for KafkaTaskLog {
 
     fn read_final(&self, visit: &mut Visit<'_>) -> Result<()> {
         self.with_topic(|topic| topic.read_all(&mut |offset, _, record| visit(offset.unsigned_abs(), record)))
+    }
+
+    fn read_part(&self, is_final: bool, first: &dyn Fn(Range<u64>) -> u64, visit: &mut Visit<'_>) -> Result<()> {
+        let first = |low: i64, end: i64| first(low.unsigned_abs()..end.unsigned_abs()).cast_signed();
+        let mut visit = |offset: i64, _: &[u8], record: &[u8]| visit(offset.unsigned_abs(), record);
+        self.with_topic(|topic| topic.read_part(is_final, first, &mut visit))
     }
 
     fn tail(&self) -> Result<Box<dyn Tail>> {

@@ -289,15 +289,6 @@ impl<T: Send + 'static, R: 'static> Source for Through<T, R> {
         self.reader().prefetch(prefetch);
     }
 
-    fn can_follow(&self) -> bool {
-        self.reader().can_follow()
-    }
-
-    fn follow(&mut self, mut start: SourceStart) -> Result<()> {
-        self.inherited(&mut start);
-        self.reader().follow(start)
-    }
-
     fn start(&mut self, mut start: SourceStart) -> Result<()> {
         if let Some(Err(error)) = self.channel.as_deref() {
             return Err(Error::new(error.kind(), error.to_string()));

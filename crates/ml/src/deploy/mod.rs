@@ -26,9 +26,6 @@ pub use state::Deployment;
 
 /// A model that can be read from a file, for [`Deploy`].
 pub trait Deployable: Send + Sync + Sized + 'static {
-    /// Whether results can differ between CPUs (ML8). Replayed output downstream is then not required to be equal.
-    const IS_MACHINE_DEPENDENT: bool = false;
-
     /// Reads a model, and checks that it can be evaluated.
     ///
     /// # Errors
@@ -189,7 +186,6 @@ impl<M: Deployable> Deploy<M> {
             }
             Ok(parsed.clone())
         };
-        let state = if M::IS_MACHINE_DEPENDENT { state.machine_dependent() } else { state };
         Ok(Model {
             state,
             load: Arc::new(load),

@@ -1,7 +1,7 @@
 //! The note beside a row: what the record's type says, and the row's text does not.
 //!
 //! A note is the layout of the record, a zero byte, and marks. A mark is the number of a value as u16, and a letter. Notes
-//! are neither stored nor part of a digest.
+//! are not stored in the table.
 
 use millpond_connector::codec::traced_fields;
 use millpond_connector::walk::names::{self, Missing};

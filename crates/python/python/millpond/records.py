@@ -30,7 +30,7 @@ class KafkaInput(Generic[K, V]):
 class KafkaOutput:
     """A record for a `KafkaSink`. A `value` of None is a tombstone.
 
-    `topic` must be one of those of the sink. `unchecked_headers` may differ in a replay, as the id of a span does.
+    `topic` must be one of those of the sink. `unchecked_headers` follow the other headers.
     """
 
     key: object = None

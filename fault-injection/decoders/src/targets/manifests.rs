@@ -96,10 +96,9 @@ pub(super) fn engine(input: &[u8]) {
         runs: fields.list(Fields::fixed),
         sinks: fields.list(|fields| SinkState {
             name: fields.text(),
-            digest: fields.u64(),
+            written: fields.time(),
             introduced: fields.u8() & 1 == 1,
             absent: fields.u8() & 1 == 1,
-            may_differ: fields.u8() & 1 == 1,
             remembered: fields.bytes(),
         }),
         sources: fields.list(|fields| SourceState {

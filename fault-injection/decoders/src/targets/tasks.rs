@@ -2,8 +2,8 @@
 
 use millpond_connector::Datum;
 
-use crate::answers::Pieces;
 use crate::check::{stable, watched};
+use crate::engine::legacy::answers::Pieces;
 use crate::engine::stored::record::{TaskHistory, TaskRecord};
 use crate::stream::delivery::label::Labelled;
 
@@ -28,8 +28,7 @@ fn history(bytes: &[u8]) {
 }
 
 fn answers(bytes: &[u8]) {
-    let decode = |piece: &[u8]| Pieces::default().add(piece).map(Option::unwrap_or_default);
-    stable(bytes, decode, |(batch, answers)| answers.pieces(*batch).concat());
+    watched(bytes, |piece| Pieces::default().add(piece));
 }
 
 fn datum(bytes: &[u8]) {

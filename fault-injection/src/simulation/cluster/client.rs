@@ -1,6 +1,7 @@
 //! The connection of one process to the model broker: task logs, member log and group.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::ops::Range;
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
@@ -254,6 +255,17 @@ impl TaskLog for Log {
     fn read_final(&self, visit: &mut Visit<'_>) -> Result<()> {
         self.await_transactions(TASK_LOG, RIVAL_LIMIT)?;
         self.read(visit)
+    }
+
+    fn read_part(&self, is_final: bool, first: &dyn Fn(Range<u64>) -> u64, visit: &mut Visit<'_>) -> Result<()> {
+        if is_final {
+            self.await_transactions(TASK_LOG, RIVAL_LIMIT)?;
+        }
+        let records = self.records(TASK_LOG)?;
+        let from =
+            records.first().zip(records.last()).map_or(0, |((low, _), (high, _))| first(*low as u64..*high as u64 + 1));
+        let mut wanted = records.iter().filter(|(offset, _)| *offset as u64 >= from);
+        wanted.try_for_each(|(offset, record)| visit(*offset as u64, &record.value))
     }
 
     fn tail(&self) -> Result<Box<dyn Tail>> {

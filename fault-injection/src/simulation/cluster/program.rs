@@ -1,7 +1,7 @@
 //! The versions of the simulated program, and what readers of its output must see.
 //!
-//! The input consists of the numbers from 0. The program shuffles them by a key, and writes each with the count of its key, and
-//! with a recorded time that no replay could compute again.
+//! The input consists of the numbers from 0. The program shuffles them by a key, and writes each with the count of its key. The
+//! state of a key also has the time of its last call, which differs in each attempt. Each result shows that time and the one before.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::convert::Infallible;
@@ -25,7 +25,7 @@ const EXTRA: &str = "extra";
 /// One version. The default is the first.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(super) struct Program {
-    /// Part of each result, so that a version cannot compute the batches of another one again.
+    /// Part of each result, so that the functions of two versions differ.
     pub(super) label: u64,
     /// Whether it has the second names. `None`: they have never changed.
     pub(super) is_renamed: Option<bool>,
@@ -51,29 +51,27 @@ impl Program {
 
     pub(super) fn describe(self, graph: &Graph<'_>, link: &Arc<Link>, shape: Shape) {
         let [shuffle, counts] = NAMES[usize::from(self.is_renamed == Some(true))];
-        let count = |_: BatchTime, key: &u64, number: Option<u64>, state: &mut State<'_, u64>| {
-            let count = state.get().map_or(1, |count| count + 1);
-            state.update(count);
-            Some((*key, (number?, count)))
+        let clock = link.clone();
+        let count = move |_: BatchTime, key: &u64, number: Option<u64>, state: &mut State<'_, (u64, u64)>| {
+            let ((count, before_ms), now_ms) = (state.get().copied().unwrap_or_default(), clock.now_ms());
+            state.update((count + 1, now_ms));
+            Some((*key, (number?, count + 1, before_ms, now_ms)))
         };
         let input = graph.source(INPUT, TopicSource::new(link, INPUT, 0..shape.partitions));
         let keyed = input.map(|record| field(&record, 0)).map(move |number| (number % shape.keys, number));
         let keyed = keyed.shuffle(shuffle);
         if self.has_extra == Some(true) {
             // A branch of its own leaves the steps of the waiting records as they are.
-            keyed.clone().map_with_state(EXTRA, count).discard();
+            keyed.clone().map_with_state(EXTRA, count.clone()).discard();
         }
         let mut results = keyed.map_with_state(counts, count);
         if shape.shuffles_results {
             results = results.map(|(key, result)| (key + 1, result)).shuffle("results");
         }
-        let clock = link.clone();
-        let results = results.map_recorded("times", |(_, (number, _))| *number, move |_| clock.now_ms());
-        let encode =
-            move |((_, (number, count)), time_ms): &((u64, (u64, u64)), u64), _: BatchTime, out: &mut Records| {
-                out.push(None, Some([*number, *count, self.label, *time_ms].map(u64::to_le_bytes).as_flattened()));
-                Ok::<(), Infallible>(())
-            };
+        let encode = move |&(_, (number, count, before_ms, now_ms)): &_, _: BatchTime, out: &mut Records| {
+            out.push(None, Some([number, count, self.label, before_ms, now_ms].map(u64::to_le_bytes).as_flattened()));
+            Ok::<(), Infallible>(())
+        };
         results.sink_records(OUTPUT, TopicSink::new(link, OUTPUT), encode);
     }
 }
@@ -90,7 +88,8 @@ pub(super) struct Judge {
     pub(super) awaited: BTreeSet<u64>,
     /// The next offset of each partition of the output.
     offsets: BTreeMap<u32, usize>,
-    counts: BTreeMap<u64, u64>,
+    /// The newest count and time of each key.
+    states: BTreeMap<u64, (u64, u64)>,
 }
 
 impl Judge {
@@ -114,9 +113,10 @@ impl Judge {
                 if let Some(earlier) = earlier.filter(|earlier| self.awaited.contains(earlier)) {
                     return Err(format!("record {earlier} is lost, or comes after record {number}"));
                 }
-                let expected = self.counts.insert(number % shape.keys, count).unwrap_or(0) + 1;
-                if count != expected {
-                    return Err(format!("record {number} has the count {count} instead of {expected}"));
+                let before = self.states.insert(number % shape.keys, (count, field(record, 4))).unwrap_or_default();
+                let found = (count - 1, field(record, 3));
+                if found != before {
+                    return Err(format!("record {number} has found the state {found:?} instead of {before:?}"));
                 }
             }
         }

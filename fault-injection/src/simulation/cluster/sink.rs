@@ -90,6 +90,10 @@ impl Sink for TopicSink {
         Ok(())
     }
 
+    fn transaction(&self) -> Option<u64> {
+        Some(0)
+    }
+
     fn takes_several_batches(&self) -> bool {
         true
     }

@@ -53,14 +53,6 @@ impl Source for TopicSource {
         Ok(())
     }
 
-    fn can_follow(&self) -> bool {
-        true
-    }
-
-    fn follow(&mut self, _: SourceStart) -> Result<()> {
-        Ok(())
-    }
-
     fn start(&mut self, start: SourceStart) -> Result<()> {
         for (partition, next) in &mut self.next {
             *next = offset_of(start.positions.as_deref().unwrap_or_default(), &self.topic, *partition)?;

@@ -32,7 +32,7 @@ const OVERDUE: Duration = Duration::from_secs(10);
 /// A started source.
 pub(super) struct Running<L> {
     pub(super) shared: Arc<Shared>,
-    /// The thread that fetches, and a channel that is disconnected when it has ended. A follower has none.
+    /// The thread that fetches, and a channel that is disconnected when it has ended.
     fetcher: Option<(Thread, mpsc::Receiver<()>)>,
     pub(super) budget: Arc<Budget>,
     pub(super) batches: LiveBatches<Arc<str>, Vec<OwnedRecord>>,
@@ -48,7 +48,7 @@ pub(super) struct Running<L> {
 
 impl<L: PartitionedLog> Running<L> {
     /// Returns a source that can replay, and fetches nothing.
-    pub(super) fn idle(connect: &Connect<L>, options: &Options, start: &SourceStart) -> Self {
+    fn idle(connect: &Connect<L>, options: &Options, start: &SourceStart) -> Self {
         let lost = Arc::new(AtomicU64::new(0));
         let replayer = Replayer::new(Arc::clone(connect), options.lost, Arc::clone(&lost), options.broker_timeout);
         let (connect, share) = (Arc::clone(connect), options.share.clone());

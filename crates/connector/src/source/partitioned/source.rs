@@ -268,15 +268,6 @@ impl<L: PartitionedLog, D: Decode> Source for PartitionedSource<L, D> {
         }
     }
 
-    fn can_follow(&self) -> bool {
-        true
-    }
-
-    fn follow(&mut self, start: SourceStart) -> Result<()> {
-        self.running = Some(Running::idle(&self.connect, &self.options, &start));
-        Ok(())
-    }
-
     /// May be called again after a failure. Received records are dropped and read again.
     fn start(&mut self, start: SourceStart) -> Result<()> {
         self.stop();

@@ -20,9 +20,9 @@
 //! - State is frozen between two batches and written only after its batch has committed. It is not frozen again before
 //!   it has been written (H8). Each write is a checkpoint: of everything once per checkpoint interval, of the changes
 //!   whenever a restart would have much to compute again.
-//! - A batch commits only after its answers are durable.
+//! - A batch commits only after its result is durable.
 //! - Any failure that is not retried in place recovers from the newest checkpoint (H10).
-//! - A follower plans and commits nothing. It learns P and C from the owner of its task.
+//! - A follower plans, computes and commits nothing. It learns P and C from the owner of its task.
 //! - S <= C <= P holds after every event.
 
 mod idle;
@@ -60,7 +60,7 @@ const UNDER_LOAD_RECORDS: u64 = 5000;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Phase {
-    /// Computes the plans of another process, without output.
+    /// The driver applies the results of another process.
     Following,
     Live,
     /// A graceful stop, until everything is planned and committed.
@@ -130,10 +130,10 @@ pub(crate) struct Machine {
     pub(crate) is_held: bool,
     /// The batches up to this one share no commit, so that it shows which of them a sink refuses.
     pub(crate) singly_until: BatchTime,
-    /// A full checkpoint must cover this batch as soon as it is computed.
+    /// The batches up to this one are committed without a result. No later one begins before a full checkpoint covers them.
     pub(crate) owes_full: BatchTime,
-    /// The answers of the batch that was computed last are not durable yet.
-    logs_answers: bool,
+    /// The result of the batch that was computed last is not durable yet.
+    is_sealing: bool,
     /// A graceful stop does not end before [`Event::CallsEnded`].
     pub(crate) awaits_calls: bool,
 }
@@ -181,14 +181,20 @@ impl Machine {
             is_held: false,
             singly_until: BatchTime::default(),
             owes_full: BatchTime::default(),
-            logs_answers: false,
+            is_sealing: false,
             awaits_calls: false,
         }
     }
 
-    /// Follows another process until [`Event::TookOver`].
-    pub(crate) fn follow(&mut self) {
-        (self.phase, self.urgent_commits) = (Phase::Following, 0);
+    /// Shows how far a follower has come. It gets a new machine when it takes over.
+    pub(crate) fn follow(&mut self, snapshot: BatchTime, committed: BatchTime, planned: BatchTime) {
+        self.plans.clear();
+        (self.phase, self.snapshot, self.computed, self.full) = (Phase::Following, snapshot, snapshot, snapshot);
+        (self.committed, self.reached, self.planned) = (committed, committed, planned);
+    }
+
+    pub(crate) fn schedule(&self) -> Schedule {
+        self.schedule
     }
 
     /// Returns whether only the changes of the newest planned batch are saved, so that a stop now would end without a full checkpoint.
@@ -201,11 +207,6 @@ impl Machine {
     /// Returns S, or the batch whose changes are being written. The writer publishes them first, and reports only at its end.
     pub(crate) fn nearly_saved(&self) -> BatchTime {
         self.frozen.filter(|frozen| frozen.writing && !frozen.full).map_or(self.snapshot, |frozen| frozen.batch)
-    }
-
-    /// Returns the number of plans that are not computed.
-    pub(crate) fn uncomputed_plans(&self) -> usize {
-        self.plans.iter().rev().take_while(|plan| plan.last > self.computed).count()
     }
 
     /// Returns when the next batch is due, in ms; `None` if the clock does not trigger one.
@@ -270,18 +271,18 @@ impl Machine {
                     _ => self.plan_what_is_due(&mut commands),
                 }
             }
-            Event::Computed { batch, took_ms, over_limit, has_answers } => {
+            Event::Computed { batch, took_ms, over_limit, has_result } => {
                 self.computing = None;
                 self.unsaved_ms += took_ms;
                 let Schedule { interval_ms, unsaved_limit_ms, .. } = self.schedule;
                 self.was_long = took_ms >= LONG_BATCH_MS.max(interval_ms / 2).max(unsaved_limit_ms);
                 self.computed = batch;
                 self.over_limit = over_limit;
-                self.commit_computed(has_answers, &mut commands);
+                self.commit_computed(has_result, &mut commands);
                 // Planning may have been waiting for this batch.
                 self.plan_what_is_due(&mut commands);
             }
-            Event::Answered => self.commit_computed(false, &mut commands),
+            Event::Sealed => self.commit_computed(false, &mut commands),
             Event::CallsEnded => self.awaits_calls = false,
             Event::Frozen { batch } => {
                 self.freezing = false;
@@ -310,11 +311,6 @@ impl Machine {
             Event::Postponed { batch } => self.postpone(batch, &mut commands),
             Event::Rested => self.rested(&mut commands),
             Event::Recovered { snapshot, committed } => self.recovered(snapshot, committed),
-            Event::TookOver { committed, plans } => {
-                self.planned = plans.last().map_or(self.planned, |plan| plan.last);
-                self.plans.extend(plans);
-                self.took_over(committed, &mut commands);
-            }
             Event::StopGracefully => self.begin_stop(&mut commands),
             Event::StopIsLate { kept } => self.cut_short(kept, &mut commands),
             Event::Withdrawn { after } => self.withdrawn(after),
@@ -341,7 +337,8 @@ impl Machine {
 
     /// Returns the newest committed batch whose state may be shown.
     pub(crate) fn visible_batch(&self) -> Option<BatchTime> {
-        (!self.is_waiting() && self.computed >= self.committed && self.committed >= self.reached)
+        let is_owner = self.phase != Phase::Following;
+        (is_owner && !self.is_waiting() && self.computed >= self.committed && self.committed >= self.reached)
             .then_some(self.committed)
     }
 
@@ -351,7 +348,7 @@ impl Machine {
     fn commit_what_waits(&mut self, commands: &mut Vec<Command>) {
         let Some(&newest) = self.uncommitted.back() else { return };
         if self.committing == Some(newest)
-            || self.shares_commits() && (self.committing.is_some() || self.computing.is_some() || self.logs_answers)
+            || self.shares_commits() && (self.committing.is_some() || self.computing.is_some() || self.is_sealing)
         {
             return;
         }
@@ -362,7 +359,7 @@ impl Machine {
     /// Issues all commands that are possible in the current state.
     fn advance(&mut self, commands: &mut Vec<Command>) {
         if matches!(self.phase, Phase::Recovering { .. } | Phase::RecoveringToClose | Phase::Finished)
-            || self.logs_answers
+            || self.is_sealing
             || self.continue_stop(commands)
         {
             return;
@@ -398,7 +395,7 @@ impl Machine {
 
     /// Returns the next batch to compute, if one can start now.
     fn compute_now(&self) -> Option<BatchTime> {
-        let hold = (self.over_limit || self.was_long) && self.frozen.is_some();
+        let hold = (self.over_limit || self.was_long) && self.frozen.is_some() || self.is_full_owed();
         let may_wait = match self.urgent_commits {
             0 if self.shares_commits() => MAX_SHARING_BATCHES,
             0 => 1,
@@ -420,14 +417,20 @@ impl Machine {
         }
 
         let last = self.compute_now().is_none() && self.nothing_left();
-        let full = last || self.is_checkpoint_due(batch) || self.full < self.owes_full && self.owes_full <= batch;
+        let full = last || self.is_checkpoint_due(batch) || self.is_full_owed();
         let is_drained = self.phase == (Phase::Draining { drained: true });
         // The last checkpoint of a stop would have to wait for this one.
         let is_next_to_last = is_drained && self.plans_with_records_after(batch) == 1;
-        let due = self.over_limit || !is_next_to_last && (full || self.unsaved_ms >= self.schedule.unsaved_limit_ms);
+        let due = self.over_limit
+            || self.is_full_owed()
+            || !is_next_to_last && (full || self.unsaved_ms >= self.schedule.unsaved_limit_ms);
         // No later freeze would make it full.
         let full = full || is_drained && batch == self.planned;
         due.then_some(Frozen { batch, full, writing: false })
+    }
+
+    fn is_full_owed(&self) -> bool {
+        self.full < self.owes_full && self.owes_full <= self.computed
     }
 
     fn plans_with_records_after(&self, batch: BatchTime) -> usize {

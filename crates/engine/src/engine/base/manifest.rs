@@ -14,7 +14,7 @@ const VERSION: u32 = 4;
 /// The [parser](Manifest::parser) of a new directory.
 pub(crate) const PARSER: u8 = 4;
 /// Number of runs to keep. At most this many consecutive starts may die before their first commit.
-const MAX_RUNS: usize = 1000;
+pub(crate) const MAX_RUNS: usize = 1000;
 
 /// Everything that a restart needs in addition to the state.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -61,14 +61,12 @@ pub(crate) struct Additions {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct SinkState {
     pub(crate) name: String,
-    /// Chained digest of its output up to S.
-    pub(crate) digest: u64,
+    /// The newest batch up to S with output for it. Its cursor is not older.
+    pub(crate) written: BatchTime,
     /// Its first cursor is committed. From then on, a missing cursor is an error.
     pub(crate) introduced: bool,
     /// The program currently lacks this sink. If it returns, its cursor may be old.
     pub(crate) absent: bool,
-    /// The digest may differ from the committed one, because it lacks the output of batches that an earlier release has planned.
-    pub(crate) may_differ: bool,
     /// Data in the sink's own format.
     pub(crate) remembered: Vec<u8>,
 }
@@ -100,8 +98,8 @@ impl Manifest {
         out.list(&self.runs[forgotten..], |out, run| out.fixed(run));
         out.list(&self.sinks, |out, sink| {
             out.text(&sink.name);
-            out.u64(sink.digest);
-            out.u8(u8::from(sink.introduced) | u8::from(sink.absent) << 1 | u8::from(sink.may_differ) << 2);
+            out.u64(sink.written.as_ms());
+            out.u8(u8::from(sink.introduced) | u8::from(sink.absent) << 1);
             out.bytes(&sink.remembered);
         });
         out.list(&self.sources, |out, source| {
@@ -141,13 +139,13 @@ impl Manifest {
             log: BlockId(bytes.fixed()?),
             runs: bytes.list(Reader::fixed)?,
             sinks: bytes.list(|bytes| {
-                let (name, digest, flags) = (bytes.text()?, bytes.u64()?, bytes.u8()?);
-                if flags > 7 {
+                let (name, written, flags) = (bytes.text()?, BatchTime::from_ms(bytes.u64()?), bytes.u8()?);
+                if flags > 3 {
                     return Err(bytes.unknown("sink flags", flags));
                 }
                 let remembered = bytes.bytes()?.to_vec();
-                let [introduced, absent, may_differ] = [1, 2, 4].map(|flag| flags & flag != 0);
-                Ok(SinkState { name, digest, introduced, absent, may_differ, remembered })
+                let [introduced, absent] = [1, 2].map(|flag| flags & flag != 0);
+                Ok(SinkState { name, written, introduced, absent, remembered })
             })?,
             sources: bytes.list(|bytes| {
                 let name = bytes.text()?;
@@ -231,10 +229,9 @@ mod tests {
             runs: vec![[4; 16], [5; 16]],
             sinks: vec![SinkState {
                 name: "out".into(),
-                digest: 3,
+                written: BatchTime::from_ms(3000),
                 introduced: true,
                 absent: false,
-                may_differ: true,
                 remembered: vec![1, 2],
             }],
             sources: vec![
@@ -286,7 +283,12 @@ out",
             ("cluster/routes", "{}"),
         ] {
             let (name, remembered) = (name.into(), remembered.into());
-            stored.sinks.push(SinkState { name, digest: 4000, remembered, ..stored.sinks[0].clone() });
+            stored.sinks.push(SinkState {
+                name,
+                written: BatchTime::from_ms(4000),
+                remembered,
+                ..stored.sinks[0].clone()
+            });
         }
         stored.accumulators.insert(String::new(), -2);
         assert_eq!(as_version(&stored, 3, 4), Manifest { has_older_rows: None, ..manifest() });

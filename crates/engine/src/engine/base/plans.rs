@@ -4,7 +4,8 @@ use std::collections::{BTreeMap, VecDeque};
 
 use super::machine::Planned;
 use super::results::{self, Sealed, Series};
-use crate::answers::{self, Answers, Pieces};
+use crate::answers::Answers;
+use crate::engine::legacy::answers::{self, Pieces};
 use crate::engine::legacy::heritage::Traces;
 use millpond_connector::bytes::Reader;
 use millpond_connector::error::{Error, ErrorKind, Result};
@@ -67,7 +68,11 @@ impl StoredPlan {
     /// Returns the oldest position in the log that this plan needs.
     fn needs(&self) -> BlockId {
         let blocks = self.plan.sources.iter().flat_map(|source| &source.plan.blocks);
-        blocks.copied().chain(self.logged.whole).fold(self.logged.at, BlockId::min)
+        blocks
+            .copied()
+            .chain(self.logged.whole)
+            .chain(self.result.as_ref().and_then(Sealed::position))
+            .fold(self.logged.at, BlockId::min)
     }
 }
 
@@ -100,7 +105,7 @@ impl Plans {
             .map(|stored| &stored.plan)
     }
 
-    /// Returns the logged answers of a plan.
+    /// Returns the answers that the result of a plan is based on.
     pub(crate) fn answers(&self, batch: BatchTime) -> Answers {
         let stored = self.after_snapshot.iter().rfind(|stored| stored.plan.last == batch);
         stored.map(|stored| stored.answers.clone()).unwrap_or_default()
@@ -128,12 +133,25 @@ impl Plans {
         }
     }
 
-    /// Returns the newest batch with a sealed result.
-    pub(crate) fn newest_sealed(&self) -> Option<BatchTime> {
-        self.after_snapshot.iter().rfind(|stored| stored.result.is_some()).map(|stored| stored.plan.last)
+    /// Drops the results of a batch and of all later ones.
+    pub(crate) fn void_results(&mut self, from: BatchTime) {
+        self.after_snapshot
+            .iter_mut()
+            .filter(|stored| stored.plan.last >= from)
+            .for_each(|stored| stored.result = None);
     }
 
-    /// Returns the newest batch with logged answers.
+    /// Returns the sealed results with their batches, oldest first.
+    pub(crate) fn results(&self) -> impl DoubleEndedIterator<Item = (BatchTime, &Sealed)> {
+        self.after_snapshot.iter().filter_map(|stored| Some((stored.plan.last, stored.result.as_ref()?)))
+    }
+
+    /// Returns the newest batch with a sealed result.
+    pub(crate) fn newest_sealed(&self) -> Option<BatchTime> {
+        self.results().next_back().map(|(batch, _)| batch)
+    }
+
+    /// Returns the newest batch with answers.
     pub(crate) fn answered(&self) -> BatchTime {
         self.answered
     }

@@ -10,9 +10,11 @@ use std::time::Duration;
 use millpond_connector::bytes::{Reader, Writer};
 use millpond_connector::error::{Error, ErrorKind, Result};
 use millpond_connector::log::{BatchLog, Block, LogEntry};
-use millpond_connector::sink::{Digest, Records};
+use millpond_connector::sink::Records;
 use millpond_connector::source::BlockId;
 use millpond_connector::time::BatchTime;
+
+use crate::answers::Answers;
 
 /// Pieces and seals are logged as blocks of this source. No real one has a slash in its name.
 pub(crate) const SOURCE: &str = "/results";
@@ -29,6 +31,7 @@ const SEAL: u8 = 2;
 /// The kinds of sections.
 const CHANGES: u8 = 1;
 const OUTPUT: u8 = 2;
+const SKIPPED: u8 = 3;
 /// The length of a section's kind and size.
 const HEAD_BYTES: usize = 9;
 
@@ -43,16 +46,29 @@ pub(crate) struct Seal {
     pub(crate) delivered: BatchTime,
     /// Their values after the batch.
     pub(crate) accumulators: BTreeMap<String, i64>,
-    /// Of each sink with output in the batch: its digest, and the encoding of that output. That is 0 if the result lacks it.
-    pub(crate) outputs: BTreeMap<String, (Digest, u64)>,
+    /// What each sink has got.
+    pub(crate) outputs: BTreeMap<String, Output>,
 }
 
-/// A result whose seal is durable.
+/// What a seal says about a sink.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(crate) struct Output {
+    /// The newest batch with output for it, up to that of the seal.
+    pub(crate) written: BatchTime,
+    /// Number of records in this batch.
+    pub(crate) records: u64,
+    /// Of these records; 0 if the result lacks them.
+    pub(crate) encoding: u64,
+}
+
+/// A result with its seal.
 #[derive(Clone, Debug)]
 pub(crate) struct Sealed {
     pub(crate) seal: Seal,
     /// Its pieces, and then the seal.
     entries: Vec<BlockId>,
+    /// The last entry, if that is kept in memory instead. In a cluster, nothing waits for the sync of a small result.
+    kept: Option<Arc<[u8]>>,
 }
 
 pub(crate) enum Section<'b> {
@@ -60,6 +76,8 @@ pub(crate) enum Section<'b> {
     Changes(&'b [u8]),
     /// Encoded records of a sink, with the batch time that has produced them.
     Output { sink: &'b str, of: BatchTime, records: &'b [u8] },
+    /// The records that were left out on an order, as encoded [`Answers`].
+    Skipped(&'b [u8]),
 }
 
 fn begin_entry(kind: u8, batch: BatchTime, index: usize) -> Writer {
@@ -71,8 +89,8 @@ fn begin_entry(kind: u8, batch: BatchTime, index: usize) -> Writer {
     out
 }
 
-fn entry(payload: Writer) -> LogEntry {
-    LogEntry::Block(Block { source: SOURCE.into(), records: 0, position: Vec::new(), payload: payload.into_bytes() })
+fn entry(payload: Vec<u8>) -> LogEntry {
+    LogEntry::Block(Block { source: SOURCE.into(), records: 0, position: Vec::new(), payload })
 }
 
 /// Returns the batch and the index of an entry, its seal if it is the last one, and its part of the sections.
@@ -95,17 +113,16 @@ impl Seal {
             out.text(name);
             out.u64(**value as u64);
         });
-        out.list(&Vec::from_iter(&self.outputs), |out, (name, (digest, encoding))| {
+        out.list(&Vec::from_iter(&self.outputs), |out, (name, output)| {
             out.text(name);
-            out.u64(digest.sum);
-            out.u64(digest.count);
-            out.u64(*encoding);
+            [output.written.as_ms(), output.records, output.encoding].into_iter().for_each(|number| out.u64(number));
         });
     }
 
     fn read(bytes: &mut Reader<'_>) -> Result<Seal> {
         let output = |bytes: &mut Reader<'_>| {
-            Ok((bytes.text()?, (Digest { sum: bytes.u64()?, count: bytes.u64()? }, bytes.u64()?)))
+            let (name, written) = (bytes.text()?, BatchTime::from_ms(bytes.u64()?));
+            Ok((name, Output { written, records: bytes.u64()?, encoding: bytes.u64()? }))
         };
         Ok(Seal {
             plans: bytes.u64()?,
@@ -117,15 +134,39 @@ impl Seal {
     }
 }
 
+fn damaged() -> Error {
+    Error::new(ErrorKind::Restore, "the result of a batch in the log is damaged. Restore the directory")
+}
+
 impl Sealed {
-    /// Reads the sections from the log, one piece at a time.
-    pub(crate) fn read(&self, log: &dyn BatchLog, mut each: impl FnMut(Section<'_>) -> Result<()>) -> Result<()> {
-        let damaged =
-            || Error::new(ErrorKind::Restore, "the result of a batch in the log is damaged. Restore the directory");
-        let mut bytes = Vec::new();
+    /// Returns the oldest position in the log that it needs.
+    pub(crate) fn position(&self) -> Option<BlockId> {
+        self.entries.first().copied()
+    }
+
+    /// Returns its size, roughly.
+    pub(crate) fn bytes(&self) -> u64 {
+        (self.entries.len() * PIECE_BYTES + self.kept.as_ref().map_or(0, |kept| kept.len())) as u64
+    }
+
+    pub(crate) fn output(&self, sink: &str) -> Output {
+        self.seal.outputs.get(sink).copied().unwrap_or_default()
+    }
+
+    /// Passes on its entries as they are stored, one at a time.
+    pub(crate) fn for_each_entry(&self, log: &dyn BatchLog, mut each: impl FnMut(&[u8]) -> Result<()>) -> Result<()> {
         for at in &self.entries {
             let LogEntry::Block(block) = log.read(*at)? else { return Err(damaged()) };
-            bytes.extend_from_slice(decode(&block.payload)?.3);
+            each(&block.payload)?;
+        }
+        self.kept.iter().try_for_each(|kept| each(kept))
+    }
+
+    /// Reads the sections, one piece at a time.
+    pub(crate) fn read(&self, log: &dyn BatchLog, mut each: impl FnMut(Section<'_>) -> Result<()>) -> Result<()> {
+        let mut bytes = Vec::new();
+        self.for_each_entry(log, |payload| {
+            bytes.extend_from_slice(decode(payload)?.3);
             let mut rest = &bytes[..];
             while let Some(([kind, size @ ..], after)) = rest.split_first_chunk::<HEAD_BYTES>()
                 && let Some((content, after)) = after.split_at_checked(u64::from_le_bytes(*size) as usize)
@@ -137,12 +178,14 @@ impl Sealed {
                         let (sink, of) = (output.str()?, BatchTime::from_ms(output.u64()?));
                         Section::Output { sink, of, records: output.rest() }
                     }
+                    SKIPPED => Section::Skipped(content),
                     _ => return Err(damaged()),
                 })?;
                 rest = after;
             }
             bytes.drain(..bytes.len() - rest.len());
-        }
+            Ok(())
+        })?;
         if bytes.is_empty() { Ok(()) } else { Err(damaged()) }
     }
 }
@@ -165,21 +208,12 @@ impl Series {
             return Ok(None);
         }
         self.entries.push(at);
-        Ok(seal.map(|seal| (batch, Sealed { seal, entries: std::mem::take(&mut self.entries) })))
+        Ok(seal.map(|seal| (batch, Sealed { seal, entries: std::mem::take(&mut self.entries), kept: None })))
     }
 }
 
-/// The result of the batch that is being computed. Any thread can add to it, and full pieces go to the log at once.
-pub(crate) struct OpenResult {
-    pub(crate) batch: BatchTime,
-    log: Arc<dyn BatchLog>,
-    piece_bytes: usize,
-    open: Mutex<Open>,
-}
-
-struct Open {
-    /// What no piece has yet.
-    rest: Vec<u8>,
+/// The pieces of one result on their way to the log.
+struct Writing {
     pieces: usize,
     report: Sender<Result<BlockId>>,
     outcomes: Receiver<Result<BlockId>>,
@@ -187,7 +221,23 @@ struct Open {
     logged: Result<Vec<BlockId>>,
 }
 
-impl Open {
+impl Default for Writing {
+    fn default() -> Self {
+        let (report, outcomes) = channel();
+        Writing { pieces: 0, report, outcomes, logged: Ok(Vec::new()) }
+    }
+}
+
+impl Writing {
+    fn submit(&mut self, log: &dyn BatchLog, piece: Vec<u8>) {
+        self.await_pieces(PIECES_UNDER_WAY);
+        if self.logged.is_ok() {
+            let report = self.report.clone();
+            log.submit(entry(piece), Box::new(move |outcome| drop(report.send(outcome))));
+        }
+        self.pieces += 1;
+    }
+
     /// Waits until at most this many pieces are on their way, or one is lost.
     fn await_pieces(&mut self, under_way: usize) {
         while let Ok(logged) = &mut self.logged
@@ -200,18 +250,74 @@ impl Open {
             }
         }
     }
+
+    /// Waits for all pieces, because a seal after a lost one counts for nothing. Without a position, the last entry stays in memory.
+    fn finish(mut self, seal: Seal, last: &[u8], at: Option<BlockId>) -> Result<Sealed> {
+        self.await_pieces(0);
+        let mut entries = self.logged?;
+        entries.sort();
+        entries.extend(at);
+        Ok(Sealed { seal, entries, kept: at.is_none().then(|| last.into()) })
+    }
+}
+
+/// Takes the results that another process has committed, as its task log has them. Pieces go to the log of this one.
+pub(crate) struct Copier {
+    log: Arc<dyn BatchLog>,
+    /// The results up to this batch are not needed.
+    after: BatchTime,
+    /// How much of the last entries may still stay in memory.
+    room_bytes: usize,
+    writing: Writing,
+}
+
+impl Copier {
+    pub(crate) fn new(log: Arc<dyn BatchLog>, after: BatchTime, room_bytes: usize) -> Self {
+        Copier { log, after, room_bytes, writing: Writing::default() }
+    }
+
+    /// Adds the next entry. Returns the result that it completes, with its batch.
+    pub(crate) fn add(&mut self, payload: &[u8]) -> Result<Option<(BatchTime, Sealed)>> {
+        let (batch, index, seal, _) = decode(payload)?;
+        if batch <= self.after {
+            return Ok(None);
+        }
+        if index != self.writing.pieces as u64 {
+            return Err(Error::new(
+                ErrorKind::Retry,
+                format!("the task log lacks a part of the result of batch {batch}"),
+            ));
+        }
+        let Some(seal) = seal else {
+            self.writing.submit(&*self.log, payload.to_vec());
+            return Ok(None);
+        };
+        let at = (payload.len() > self.room_bytes).then(|| self.log.append(&entry(payload.to_vec()))).transpose()?;
+        self.room_bytes = self.room_bytes.saturating_sub(payload.len());
+        Ok(Some((batch, std::mem::take(&mut self.writing).finish(seal, payload, at)?)))
+    }
+}
+
+/// The result of the batch that is being computed. Any thread can add to it, and full pieces go to the log at once.
+pub(crate) struct OpenResult {
+    pub(crate) batch: BatchTime,
+    log: Arc<dyn BatchLog>,
+    piece_bytes: usize,
+    open: Mutex<Open>,
+}
+
+#[derive(Default)]
+struct Open {
+    /// What no piece has yet.
+    rest: Vec<u8>,
+    writing: Writing,
 }
 
 impl OpenResult {
     pub(crate) fn new(batch: BatchTime, log: Arc<dyn BatchLog>) -> Arc<Self> {
         // The other half is room for the seal.
-        let ((report, outcomes), piece_bytes) = (channel(), PIECE_BYTES.min(log.block_limit_bytes() / 2));
-        Arc::new(OpenResult {
-            batch,
-            log,
-            piece_bytes,
-            open: Mutex::new(Open { rest: Vec::new(), pieces: 0, report, outcomes, logged: Ok(Vec::new()) }),
-        })
+        let piece_bytes = PIECE_BYTES.min(log.block_limit_bytes() / 2);
+        Arc::new(OpenResult { batch, log, piece_bytes, open: Mutex::default() })
     }
 
     fn lock(&self) -> MutexGuard<'_, Open> {
@@ -221,7 +327,7 @@ impl OpenResult {
     /// Returns the size of the sections so far.
     pub(crate) fn bytes(&self) -> u64 {
         let open = self.lock();
-        (open.pieces * self.piece_bytes + open.rest.len()) as u64
+        (open.writing.pieces * self.piece_bytes + open.rest.len()) as u64
     }
 
     pub(crate) fn add_changes(&self, parts: &[&[u8]]) {
@@ -235,38 +341,33 @@ impl OpenResult {
         self.add(OUTPUT, &[head.as_bytes(), &records.encode()]);
     }
 
+    pub(crate) fn add_skipped(&self, skipped: &Answers) {
+        self.add(SKIPPED, &[&skipped.encode()]);
+    }
+
     fn add(&self, kind: u8, parts: &[&[u8]]) {
         let size = parts.iter().map(|part| part.len() as u64).sum::<u64>().to_le_bytes();
         let open = &mut *self.lock();
         for mut part in [&[kind][..], &size].into_iter().chain(parts.iter().copied()) {
             while let Some(fitting) = part.split_off(..self.piece_bytes - open.rest.len()) {
-                let (mut piece, report) = (begin_entry(PIECE, self.batch, open.pieces), open.report.clone());
+                let mut piece = begin_entry(PIECE, self.batch, open.writing.pieces);
                 piece.rest(&open.rest);
                 piece.rest(fitting);
-                open.await_pieces(PIECES_UNDER_WAY);
-                if open.logged.is_ok() {
-                    self.log.submit(entry(piece), Box::new(move |outcome| drop(report.send(outcome))));
-                }
+                open.writing.submit(&*self.log, piece.into_bytes());
                 open.rest.clear();
-                open.pieces += 1;
             }
             open.rest.extend_from_slice(part);
         }
     }
 
-    /// Makes the result durable. `append` writes the seal.
-    pub(crate) fn seal(&self, seal: Seal, append: impl FnOnce(&LogEntry) -> Result<BlockId>) -> Result<Sealed> {
-        let mut open = self.lock();
-        let mut last = begin_entry(SEAL, self.batch, open.pieces);
+    /// Ends the result. `write` logs the seal, and returns its position if it has waited for the sync.
+    pub(crate) fn seal(&self, seal: Seal, write: impl FnOnce(LogEntry) -> Result<Option<BlockId>>) -> Result<Sealed> {
+        let Open { rest, writing } = std::mem::take(&mut *self.lock());
+        let mut last = begin_entry(SEAL, self.batch, writing.pieces);
         seal.write(&mut last);
-        last.rest(&open.rest);
-        let at = append(&entry(last))?;
-        // A seal after a lost piece counts for nothing.
-        open.await_pieces(0);
-        let mut entries = std::mem::replace(&mut open.logged, Ok(Vec::new()))?;
-        entries.sort();
-        entries.push(at);
-        Ok(Sealed { seal, entries })
+        last.rest(&rest);
+        let at = write(entry(last.as_bytes().to_vec()))?;
+        writing.finish(seal, last.as_bytes(), at)
     }
 }
 
@@ -286,7 +387,7 @@ mod tests {
         let log = Arc::new(MemoryBatchLog::new());
         let (open, chunk) = (OpenResult::new(BatchTime::from_ms(7), log.clone()), vec![3; 2 * PIECE_BYTES]);
         open.add_changes(&[&chunk, b"end"]);
-        open.seal(Seal::default(), |entry| log.append(entry)).unwrap();
+        open.seal(Seal::default(), |entry| log.append(&entry).map(Some)).unwrap();
         let mut entries = Vec::new();
         let mut keep = |at, entry| {
             entries.extend(if let LogEntry::Block(block) = entry { Some((at, block.payload)) } else { None });
@@ -317,14 +418,14 @@ mod tests {
             layout: 12,
             delivered: BatchTime::from_ms(5),
             accumulators: [("a".into(), -1)].into(),
-            outputs: [("out".into(), (Digest { sum: 13, count: 2 }, 14))].into(),
+            outputs: [("out".into(), Output { written: BatchTime::from_ms(13), records: 2, encoding: 14 })].into(),
         };
         assert_eq!(decode(&stored).unwrap().2.as_ref(), Some(&seal));
         let open = OpenResult::new(BatchTime::from_ms(7), Arc::new(MemoryBatchLog::new()));
         open.add_changes(&[b"rows"]);
-        let check = |entry: &LogEntry| {
+        let check = |entry: LogEntry| {
             assert!(matches!(entry, LogEntry::Block(block) if block.payload == stored));
-            Ok(BlockId([0; 16]))
+            Ok(None)
         };
         open.seal(seal, check).unwrap();
     }

@@ -11,7 +11,7 @@ use millpond_connector::remedy::ON_THE_BUILDER;
 use millpond_connector::sink::Cursor;
 use millpond_connector::time::BatchTime;
 
-use super::manifest::Manifest;
+use super::manifest::{MAX_RUNS, Manifest};
 
 /// The contents of the directory.
 pub(crate) struct Stored<'a> {
@@ -42,6 +42,17 @@ impl Stored<'_> {
         self.plans.iter().find(|plan| plan.last == batch).map(|plan| plan.chain)
     }
 
+    /// Returns the oldest batch that the cursor of a sink may name.
+    fn written(&self, sink: &str) -> BatchTime {
+        let kept = self.manifest.sink(sink).filter(|kept| kept.introduced && !kept.absent);
+        kept.map_or(self.snapshot(), |kept| kept.written)
+    }
+
+    /// Returns whether a cursor can come from a start of this directory. The oldest starts are forgotten.
+    fn knows_run(&self, cursor: &Cursor) -> bool {
+        self.runs.contains(&cursor.run) || self.runs.len() >= MAX_RUNS && cursor.batch < self.snapshot()
+    }
+
     /// Checks that a sink's cursor belongs to this directory and not to a newer copy of it (H2). Used before fencing
     /// and again after it.
     pub(crate) fn check_cursor(&self, sink: &str, cursor: &Cursor) -> Result<()> {
@@ -62,7 +73,7 @@ impl Stored<'_> {
                 self.planned()
             ));
         }
-        if !self.runs.contains(&cursor.run) {
+        if !self.knows_run(cursor) {
             return refuse(format!(
                 "sink `{sink}` has committed batch {} from a start of the application that {directory} knows nothing of: another \
                  process runs from a copy of this directory, or this is the older copy. Stop the other one, or start this one with a \
@@ -70,7 +81,7 @@ impl Stored<'_> {
                 cursor.batch
             ));
         }
-        if cursor.batch < self.snapshot() {
+        if cursor.batch < self.written(sink) {
             return refuse(format!(
                 "sink `{sink}` has committed batch {} only, but the checkpoint in {directory} is of batch {}: the sink has lost \
                  output that it had committed. Restore the sink's data, or start with a new application id and a new directory",
@@ -80,6 +91,8 @@ impl Stored<'_> {
         }
         match self.plans_at(cursor.batch) {
             Some(plans) if plans == cursor.plans => Ok(()),
+            // The sink has had no output since.
+            None if cursor.batch < self.snapshot() => Ok(()),
             _ => refuse(format!(
                 "sink `{sink}` has committed batch {} of another plan than the log in {directory} holds: the directory and a copy \
                  of it have both run. Go back to the directory that has run last, or start with a new application id and a new directory",
@@ -93,7 +106,7 @@ impl Stored<'_> {
     /// therefore only checked after fencing.
     pub(crate) fn check_peeked(&self, sink: &str, cursor: Option<&Cursor>) -> Result<()> {
         match cursor {
-            Some(cursor) if cursor.batch >= self.snapshot() || !self.runs.contains(&cursor.run) => {
+            Some(cursor) if cursor.batch >= self.written(sink) || !self.knows_run(cursor) => {
                 self.check_cursor(sink, cursor)
             }
             _ => Ok(()),
@@ -111,24 +124,6 @@ impl Stored<'_> {
                 "sink `{sink}` has committed before, but has no cursor any more: what it wrote to was deleted or emptied. Restore \
                  it, or start with a new application id and a new directory instead of {}",
                 self.directory
-            ),
-        ))
-    }
-
-    /// Checks that the replay produced the output that the sink committed.
-    pub(crate) fn check_digest(&self, sink: &str, cursor: &Cursor, computed: u64) -> Result<()> {
-        if cursor.digest == computed {
-            return Ok(());
-        }
-        Err(Error::new(
-            ErrorKind::Restore,
-            format!(
-                "sink `{sink}`: batches {} to {} gave other output when they were computed again than what was committed. Either the \
-                 pipeline is not deterministic (a clock, a random number, an order of a hash map in one of its functions), or the \
-                 program was changed. Go back to the program that ran before, stop it gracefully and change it then; or accept the \
-                 change by name: accept_changed_program()",
-                self.snapshot(),
-                cursor.batch
             ),
         ))
     }
@@ -240,6 +235,7 @@ pub(crate) fn check_interval<'p>(
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::engine::base::manifest::SinkState;
     use millpond_connector::source::BlockId;
 
     const T: fn(u64) -> BatchTime = BatchTime::from_ms;
@@ -338,11 +334,17 @@ mod tests {
     }
 
     #[test]
-    fn a_replay_that_gives_other_output_is_refused() {
-        let (manifest, plans) = (manifest(), plans());
-        let stored = Stored { directory: "dir", manifest: &manifest, plans: &plans, runs: &[] };
-        assert!(stored.check_digest("out", &cursor(), 5).is_ok());
-        let said = stored.check_digest("out", &cursor(), 6).expect_err("refused").to_string();
-        assert!(said.contains("not deterministic") && said.contains("2000"), "{said}");
+    fn a_cursor_before_s_is_accepted_if_its_sink_has_had_no_output_since() {
+        let kept =
+            SinkState { name: "out".into(), written: T(500), introduced: true, absent: false, remembered: Vec::new() };
+        let manifest = Manifest { sinks: vec![kept], ..manifest() };
+        let stored = Stored { directory: "dir", manifest: &manifest, plans: &[], runs: &manifest.runs };
+        let is_accepted = |ms, run| stored.check_cursor("out", &Cursor { batch: T(ms), run, ..cursor() }).is_ok();
+        assert_eq!(
+            [is_accepted(500, [2; 16]), is_accepted(499, [2; 16]), is_accepted(500, [9; 16])],
+            [true, false, false]
+        );
+        let stored = Stored { runs: &[[2; 16]; MAX_RUNS], ..stored };
+        assert!(stored.check_cursor("out", &Cursor { batch: T(500), run: [9; 16], ..cursor() }).is_ok());
     }
 }

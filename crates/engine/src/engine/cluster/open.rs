@@ -280,20 +280,13 @@ impl Builder<InCluster> {
         let parts =
             described(&mut settings, &incidents, Some(&storage), Replace::default(), Box::new(&*tasks.describe))?;
         let MemberSettings { followers, standbys, directory_retention, .. } = tasks.storage.member;
-        let obstacle = obstacle_to_following(&parts);
-        if let Some(obstacle) = obstacle.as_ref().filter(|_| followers > 0) {
-            return Err(Error::configuration(format!(
-                "`followers` ({followers}): {obstacle}. {CALL} {standbys} instead",
-                standbys = setting("standbys", followers)
-            )));
-        }
         if tasks.heartbeat_timeout() < Duration::from_millis(100) {
             return Err(Error::configuration("heartbeat_timeout must be at least 100 ms"));
         }
         let retention_ms =
             u64::try_from(directory_retention.as_millis()).ok().filter(|_| tasks.is_alone_in_directory());
         let session_ms = tasks.storage.only.is_none().then(|| tasks.storage.tasks.session_timeout().as_millis() as u64);
-        tasks.policy = Policy { followers, standbys, can_follow: obstacle.is_none(), session_ms, retention_ms };
+        tasks.policy = Policy { followers, standbys, session_ms, retention_ms };
         if parts.has_answers && tasks.port.is_none() {
             return Err(Error::configuration(format!(
                 "in a cluster, an answer may arise in another process than its request. {}",
@@ -410,13 +403,4 @@ impl Tasks {
             })
         })
     }
-}
-
-/// Returns why another process cannot compute the plans of this program, if it cannot.
-fn obstacle_to_following(parts: &GraphParts) -> Option<String> {
-    let source = parts.sources.iter().find(|source| !source.can_follow());
-    let source = source.map(|source| format!("source `{}` cannot read the batches of another process", source.name()));
-    source.or_else(|| {
-        Some(format!("a follower would repeat the effects of the output of `{}`", parts.with_effects.as_ref()?))
-    })
 }

@@ -34,8 +34,6 @@ const VERSION_WAIT_MS: u64 = 5_000;
 pub(super) struct Policy {
     pub(super) followers: usize,
     pub(super) standbys: usize,
-    /// Whether the program can be followed at all.
-    pub(super) can_follow: bool,
     /// Time after which the group assigns the tasks of a dead process to others. `None` without a group.
     pub(super) session_ms: Option<u64>,
     /// Time after which the directory of a task that runs elsewhere is deleted. `None`: never.
@@ -212,8 +210,8 @@ impl Placement {
         if owner.role(number) != Some(Role::Owner) {
             return task.goal;
         }
-        let Policy { followers, standbys, can_follow, retention_ms, .. } = self.policy;
-        let can_follow = can_follow && owner.version == me.version && now_ms >= task.follow_from_ms;
+        let Policy { followers, standbys, retention_ms, .. } = self.policy;
+        let can_follow = owner.version == me.version && now_ms >= task.follow_from_ms;
         let warmest = if can_follow { Goal::Follow } else { Goal::StandBy };
         if me.assigned.contains(&number) {
             // If two processes have the same assignment, the first keeps the task (CL16).

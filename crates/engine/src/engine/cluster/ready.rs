@@ -114,7 +114,7 @@ impl RunningCluster {
         drop(state);
         let (settings, storage) = tasks.settings_of(task);
         let not_uploaded = || Error::new(ErrorKind::Retry, "its state is not uploaded yet");
-        let name = TaskHistory::read(&*storage.log)?.newest_checkpoint().ok_or_else(not_uploaded)?;
+        let name = TaskHistory::read_newest(&*storage.log)?.newest_checkpoint().ok_or_else(not_uploaded)?;
         let stored = Checkpoints::new(&storage.checkpoints).find(&name)?.manifest;
         let manifest = Manifest::decode(&stored.meta)?;
         let describe = |routes: &Routes| {
@@ -154,7 +154,7 @@ impl RunningCluster {
         let Some(task) = (0..storage.count).find(|task| self.0.lock().roster.owner(*task).is_some()) else {
             return Ok(());
         };
-        let history = TaskHistory::read(&*storage.of_task(application, task).log)?;
+        let history = TaskHistory::read_newest(&*storage.of_task(application, task).log)?;
         let Some(name) = history.newest_checkpoint() else { return Ok(()) };
         Checkpoints::new(&storage.checkpoints).read(Path::new(&name))?.map(drop).ok_or_else(|| {
             let root = storage.checkpoints.root().display();

@@ -39,7 +39,7 @@ impl RunningCluster {
         }
         let (_, storage) = self.0.tasks.settings_of(task);
         let newest = || {
-            let name = TaskHistory::read(&*storage.log)?.newest_checkpoint();
+            let name = TaskHistory::read_newest(&*storage.log)?.newest_checkpoint();
             name.ok_or_else(|| Error::new(ErrorKind::Retry, "its state is not uploaded yet. Ask again"))
         };
         let (name, files, scratch) = (newest()?, Checkpoints::new(&storage.checkpoints), scratch_directory()?);

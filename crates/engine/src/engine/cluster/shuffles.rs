@@ -38,7 +38,7 @@ pub(super) fn open_task(
     let tasks = || (0..cluster.count).map(|number| cluster.of_task(application, number));
     // A task that has never run cannot tell which name was the first, so it asks one that has.
     let asks = manifest.fingerprint.0.is_empty() && !settings.renamed.is_empty() && !parts.inboxes.is_empty();
-    let of_task = |task: TaskStorage| uploaded(&task, TaskHistory::read(&*task.log)?.newest);
+    let of_task = |task: TaskStorage| uploaded(&task, TaskHistory::read_newest(&*task.log)?.newest);
     let other = if asks { tasks().find_map(|task| of_task(task).transpose()).transpose()? } else { None };
     let manifest = other.as_ref().unwrap_or(manifest);
     let mut routes = Routes::stored(manifest)?;
@@ -82,7 +82,7 @@ pub(super) fn open_task(
 
 /// Returns how far a task has read a shuffle.
 fn committed_positions(task: &TaskStorage, shuffle: &str) -> Result<Vec<PartitionPosition>> {
-    let history = TaskHistory::read(&*task.log)?;
+    let history = TaskHistory::read_recent(&*task.log)?;
     let mut planned = history.plans.into_iter().rev().flat_map(|(_, plan)| plan.sources);
     if let Some(newest) = planned.find(|planned| planned.source == shuffle) {
         return Ok(newest.plan.positions);
@@ -115,8 +115,10 @@ pub(super) fn check_steps(
         };
         // A task that has made the change has found the shuffles empty, and has recorded that with its first records.
         for task in tasks() {
-            let routes =
-                uploaded(&task, TaskHistory::read(&*task.log)?.newest)?.as_ref().map(Routes::stored).transpose()?;
+            let routes = uploaded(&task, TaskHistory::read_newest(&*task.log)?.newest)?
+                .as_ref()
+                .map(Routes::stored)
+                .transpose()?;
             if routes.is_some_and(|routes| {
                 routes.step_changes > stored.step_changes && routes.with_other_steps(parts).next().is_none()
             }) {
@@ -136,7 +138,7 @@ pub(super) fn check_steps(
 }
 
 fn why_not_empty(task: &TaskStorage, inbox: &Inbox, directory: &Path) -> Result<Option<String>> {
-    let history = TaskHistory::read(&*task.log)?;
+    let history = TaskHistory::read_recent(&*task.log)?;
     let Some(name) = history.newest_checkpoint() else { return Ok(None) };
     if history.end().map(|(planned, _)| planned) > batch_of(&name) {
         return Ok(Some(format!("{} still runs, or was killed", task.task)));

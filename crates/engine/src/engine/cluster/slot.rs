@@ -44,7 +44,7 @@ pub(super) fn run(
         }
         let mut fetched = None;
         while control.goal() == Goal::StandBy {
-            if fetched.is_none() || TaskHistory::read(&*storage.log)?.newest_checkpoint() != fetched {
+            if fetched.is_none() || TaskHistory::read_newest(&*storage.log)?.newest_checkpoint() != fetched {
                 let path = tasks.directory(task);
                 let _lock = Directory::lock(&path)?;
                 fetched = joining.bring_up_to_date(&path)?.newest_checkpoint();

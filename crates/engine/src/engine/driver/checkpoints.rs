@@ -67,7 +67,7 @@ impl Driver {
             Ok(written) => {
                 tracing::debug!(%batch, took = ?written.time, full = !written.incremental, bytes = written.new_bytes, "saved");
                 // The changes are saved all the time. What is worth a report is a checkpoint of everything.
-                if !written.incremental && !self.is_following() {
+                if !written.incremental {
                     let took = self.state.writing_for(self.clock.now());
                     self.reporting.checkpointed(CheckpointInfo { batch, took, bytes: written.bytes });
                     // In the middle of a replay, the state may be that of a program which will be refused.
@@ -119,7 +119,7 @@ impl Driver {
     }
 
     /// Processes a published checkpoint at `batch` and truncates the log up to what the retained checkpoints need.
-    fn checkpointed(&mut self, batch: BatchTime) -> Result<()> {
+    pub(super) fn checkpointed(&mut self, batch: BatchTime) -> Result<()> {
         self.journal.checkpointed(self.state.checkpointed(batch)?);
         self.journal.log.release(self.state.needed_log(batch)?)
     }

@@ -1,7 +1,6 @@
 //! Executes the machine's commands for a batch: plan, compute, commit. Those for checkpoints are in
 //! [`super::checkpoints`].
 
-use std::sync::Arc;
 use std::time::Duration;
 
 use super::Driver;
@@ -16,20 +15,18 @@ use crate::stream::OutputTarget;
 use millpond_connector::Legacy;
 use millpond_connector::error::{Error, ErrorKind, Result};
 use millpond_connector::log::BatchPlan;
-use millpond_connector::sink::{Cursor, Digest, SourcePositions};
+use millpond_connector::sink::{Cursor, SourcePositions};
 use millpond_connector::time::BatchTime;
 
 /// Fraction of the remaining graceful stop timeout that a source may use.
 const SHARE_OF_SOURCES: f64 = 0.75;
-/// Maximum size of a save that a commit waits for, as a multiple of the records in the commit's batch.
-const AWAITED_BATCHES: u64 = 3;
 
 impl Driver {
     pub(super) fn carry_out(&mut self, command: Command) -> Vec<Event> {
         let outcome = match command {
             Command::Plan { time, until } => self.plan(time, until).map(|event| vec![event]),
             Command::Compute { batch } => self.compute(batch).map(|()| Vec::new()),
-            Command::LogAnswers { batch } => self.log_answers(batch).map(|event| vec![event]),
+            Command::Seal { batch } => self.seal(batch).map(|()| vec![Event::Sealed]),
             Command::Commit { batch } => Ok(self.commit(batch).into_iter().collect()),
             Command::Freeze { batch } => self.freeze(batch).map(|()| Vec::new()),
             Command::Write { batch, full } => {
@@ -149,11 +146,11 @@ impl Driver {
     }
 
     fn compute(&mut self, batch: BatchTime) -> Result<()> {
-        self.begin_result(batch);
+        self.begin_result(batch)?;
         let job = self.job(batch, false)?;
         self.begun = self.begun.max(batch);
         *self.contacts.outside.occasion() = self.occasion(batch);
-        let is_new = batch > self.machine.committed && !self.is_following();
+        let is_new = batch > self.machine.committed;
         if let Some(plan) = self.journal.plans.get(batch).filter(|_| is_new) {
             self.member.iter_mut().for_each(|member| member.probation.begin(plan));
         }
@@ -170,9 +167,9 @@ impl Driver {
     }
 
     pub(super) fn computed(&mut self, report: Computed) -> Event {
-        let (has_answers, mut differing) = self.take_answers();
+        let has_answers = self.take_answers();
         match report {
-            Computed::Batch { batch, digests, added, over_limit, unread, mut reported, state, due_ms } => {
+            Computed::Batch { batch, sent, added, over_limit, unread, mut reported, state, due_ms } => {
                 self.note_due(batch, due_ms);
                 let took = self.state.computing_for(self.clock.now());
                 self.reporting.computed(batch, took);
@@ -197,24 +194,17 @@ impl Driver {
                 if self.ends_replay(batch) {
                     self.replayed();
                 }
-                match self.check_output(batch, &digests) {
-                    Ok(sinks) => differing.extend(sinks),
-                    Err(error) => return self.failed(None, 0, error),
-                }
-                for part in &differing {
-                    tracing::warn!(%part, %batch, "a replay differs from what was committed, and that is accepted: the output stays, and state continues from the replay");
-                    self.reporting.observer.metrics().accepted_mismatch(part);
-                }
-                // A checkpoint frees the answers, and spares the next start an accepted mismatch.
-                let over_limit = over_limit
-                    || !differing.is_empty()
-                    || has_answers && self.journal.plans.answer_bytes() > self.settings.limits.output;
+                self.outputs.computed(batch, &sent);
+                self.tell_role(role::Event::Computed);
+                // A checkpoint frees the answers.
+                let over_limit =
+                    over_limit || has_answers && self.journal.plans.answer_bytes() > self.settings.limits.output;
                 let totals = self.state.totals.computed(batch, &added, self.machine.committed);
-                let applied_ms = match self.end_result(&digests, &added) {
+                let applied_ms = match self.end_result(&sent, &added) {
                     Ok(applied_ms) => applied_ms,
                     Err(error) => return self.failed(None, 0, error),
                 };
-                if batch > self.machine.committed && !self.is_following() {
+                if batch > self.machine.committed {
                     self.reporting.observer.noted(batch, std::mem::take(&mut reported.noted));
                 }
                 self.reporting.observer.computed(batch, totals, *reported, self.clock.now_ms());
@@ -226,15 +216,12 @@ impl Driver {
                     batch,
                     took_ms: applied_ms.unwrap_or(took_ms.saturating_sub(queued.as_millis() as u64)),
                     over_limit,
-                    has_answers: has_answers || applied_ms.is_some(),
+                    has_result: has_answers || applied_ms.is_some(),
                 }
             }
             Computed::Frozen { batch, frozen } => self.frozen(batch, frozen),
             Computed::Failed { batch, error, .. } if error.is_later() => self.postpone(batch, error),
             Computed::Failed { batch, attempts, error } => {
-                if !differing.is_empty() && error.kind() == ErrorKind::Restore {
-                    self.advise_to_accept();
-                }
                 if error.is_of_record() && self.machine.computing == Some(batch) && batch > self.fixed_until() {
                     if self.suspects(Suspect { batch, is_refused: false }) {
                         return self.postpone(batch, error);
@@ -245,20 +232,6 @@ impl Driver {
                 self.failed(to_blame.then_some(batch), attempts, error)
             }
         }
-    }
-
-    /// Compares replayed output with what the sinks have committed. Returns the sinks whose mismatch is accepted.
-    fn check_output(&mut self, batch: BatchTime, digests: &[Digest]) -> Result<Vec<Arc<str>>> {
-        let is_earlier = |plan: Option<&BatchPlan>| plan.is_some_and(|plan| plan.earlier.is_some());
-        let (plan, next) = (self.journal.plans.get(batch), self.journal.plans.after(batch).next());
-        self.outputs.computed(batch, digests, is_earlier(plan));
-        // After that checkpoint, no start needs the plans of an earlier release, and digests are compared again.
-        if is_earlier(plan) && !is_earlier(next) {
-            self.machine.owes_full = batch;
-        }
-        self.check_followed(batch)?;
-        let checked = self.outputs.check_digests(batch, &self.journal.checkpoint(), self.accepts(batch));
-        checked.inspect_err(|_| self.advise_to_accept())
     }
 
     /// Returns what the cursors of all sinks have in common.
@@ -280,28 +253,19 @@ impl Driver {
             return Some(self.committed(batch, Duration::ZERO));
         }
         let positions = self.positions_after(batch);
+        let (committed, mut records) = (self.machine.committed, None);
         let own = cursors.iter().find(|(sink, _)| self.outputs.is_for_records(*sink));
-        if let Some((member, (_, cursor))) = self.member.as_ref().zip(own) {
-            let records = member.records(batch, &self.journal.plans, self.machine.committed, self.outputs.digest());
-            self.outputs.record(self.mailbox.incarnation, batch, records, positions.clone());
+        if let Some((member, (sink, cursor))) = self.member.as_ref().zip(own) {
+            records = Some(member.records(*sink, batch, &self.journal, committed));
             self.tell_role(role::Event::Recorded(cursor.clone()));
         }
-        let is_awaited = self.is_freezing_next && self.awaits_save(batch);
-        let saving = is_awaited.then(|| self.state.expect_save(self.clock.now()));
-        self.outputs.commit(self.mailbox.incarnation, batch, cursors, positions, saving);
+        let held_back = self.outputs.held_back(
+            &self.journal,
+            std::mem::replace(&mut self.results.ordered, batch).max(committed),
+            batch,
+        );
+        self.outputs.commit(self.mailbox.incarnation, batch, cursors, positions, (records, held_back));
         None
-    }
-
-    /// Returns whether the commit of a batch should wait for the save that follows it.
-    fn awaits_save(&self, batch: BatchTime) -> bool {
-        let plans = &self.journal.plans;
-        let records = plans.get(batch).map_or(0, BatchPlan::records);
-        // The changes of many batches take longer than the commit waits.
-        let unsaved: u64 = plans.iter().filter(|plan| plan.last <= batch).map(BatchPlan::records).sum();
-        // Only one batch is computed beside the wait. After a small one, the processors would idle although more is planned.
-        let mut later = plans.iter().filter(|plan| plan.last > batch);
-        let would_idle = later.next().is_some_and(|next| 2 * next.records() < records) && later.next().is_some();
-        unsaved <= AWAITED_BATCHES * records && (self.outputs.shares_commits || !would_idle)
     }
 
     /// Returns the positions of all sources after a batch.

@@ -61,8 +61,6 @@ impl Driver {
                 return self.postpone(first, error);
             }
             self.advise_to_skip(batch);
-        } else if error.is_of_record() {
-            self.advise_to_diverge(batch);
         }
         self.tell_role(role::Event::SinkFailed);
         self.failed(None, 0, error)

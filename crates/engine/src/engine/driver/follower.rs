@@ -1,18 +1,37 @@
-//! A follower: a context that computes the committed plans of another process, without output. It is a replay that does not end.
+//! A follower: a context that applies the committed results of another process to its state. It calls no function of the program, and
+//! opens neither operators nor sources.
 //!
-//! To take over, it fences and starts its sources. Its state stays in memory, so the time does not depend on the size of the state.
+//! It takes over with an ordinary start, for which the state is open and few results are left.
 
 use std::ops::ControlFlow;
 use std::time::Duration;
 
-use super::recover::{fence_sinks, peek_sinks};
+use super::recover::peek_sinks;
 use super::{Driver, Flow};
-use crate::engine::base::machine::{Event, Planned};
+use crate::engine::base::results::Sealed;
+use crate::engine::parts::mailbox::Followed;
 use crate::engine::stored::record::TaskRecord;
-use crate::engine::task::role::{self, CAUGHT_UP_PLANS};
-use millpond_connector::clock::Clock;
+use crate::engine::task::role;
 use millpond_connector::error::{Error, ErrorKind, Result};
+use millpond_connector::source::BlockId;
 use millpond_connector::time::BatchTime;
+
+/// Results wait until they have this size, or for a checkpoint interval. They are sorted together, and a takeover applies the rest.
+const WAITING_BYTES: u64 = 16 << 20;
+
+#[derive(Default)]
+pub(super) struct Following {
+    /// The results that have not arrived yet are after this position in the log. `None` if the context has never followed.
+    log_end: Option<BlockId>,
+    /// Of the results after S.
+    bytes: u64,
+}
+
+impl Following {
+    pub(super) fn has_begun(&self) -> bool {
+        self.log_end.is_some()
+    }
+}
 
 impl Driver {
     /// Returns whether another process owns the task.
@@ -28,98 +47,83 @@ impl Driver {
         // Connects the sinks, so that a takeover need not.
         let starts = self.outputs.starts(&self.settings.application, &self.journal, &self.state.directory);
         peek_sinks(&self.outputs, &self.journal, Some(member), &self.settings, &starts)?;
-        self.state.open(snapshot, &[])?;
-        member.follow(snapshot, self.mailbox.reporter("reads the task log"))?;
-        self.start_sources(Vec::new())?;
-        self.machine.follow();
-        self.begin_replay();
+        self.state.open_store(snapshot)?;
+        self.state.store()?.start_compaction()?;
+        // The fetched plans lack their results, and arrive again with them.
+        self.journal.withdraw(snapshot)?;
+        self.journal.plans.withdrawn.clear();
+        self.following.log_end = Some(self.journal.log.end());
+        member.follow(&self.journal, self.mailbox.reporter("reads the task log"))?;
+        self.machine.follow(snapshot, snapshot, snapshot);
         Ok(())
     }
 
     /// Logs a record of the owner. `None` stands for the end of the task log.
-    pub(super) fn followed(&mut self, record: Result<Option<TaskRecord>>) -> Result<()> {
+    pub(super) fn followed(&mut self, followed: Result<Option<Box<Followed>>>) -> Result<()> {
         if !self.is_following() {
             return Ok(());
         }
-        let Some(record) = record? else { return self.ask_role(role::Event::ReachedEnd) };
+        let Some(followed) = followed? else { return self.ask_role(role::Event::ReachedEnd) };
+        let Followed { record, result, log_end } = *followed;
+        self.following.log_end = Some(log_end);
         if record.deployment != self.journal.manifest.deployment {
             return Ok(());
         }
         self.journal.add_run(record.run)?;
-        let TaskRecord { plan: Some(plan), digest, committed, answers, .. } = record else { return Ok(()) };
-        self.journal.adopt(&plan)?;
-        self.journal.adopt_answers(&plan, &answers)?;
-        let (batch, now) = (plan.last, self.clock.now());
-        let left_ms = (batch.as_ms() + self.settings.interval_ms()).saturating_sub(self.clock.now_ms());
-        let digest = (digest != 0 && batch > self.machine.computed && self.outputs.has_digest()).then_some(digest);
-        self.ask_role(role::Event::Followed { batch, digest, committed, left: Duration::from_millis(left_ms), now })
-    }
-
-    /// Reports a computed batch to the role, which compares a follower's output with that of the owner.
-    pub(super) fn check_followed(&mut self, batch: BatchTime) -> Result<()> {
-        if self.is_following() && !self.outputs.has_digest() {
-            return Ok(());
+        let TaskRecord { plan: Some(plan), committed, .. } = record else { return Ok(()) };
+        if self.journal.adopt(&plan)? {
+            if plan.earlier.is_some() && result.is_none() {
+                return Err(too_old());
+            }
+            self.following.bytes += result.as_ref().map_or(0, Sealed::bytes);
+            result.into_iter().for_each(|result| self.journal.plans.set_result(plan.last, result));
         }
-        let Some(member) = &mut self.member else { return Ok(()) };
-        member.handle(role::Event::Computed { batch, digest: member.program ^ self.outputs.digest() })
+        let left_ms = (plan.last.as_ms() + self.settings.interval_ms()).saturating_sub(self.clock.now_ms());
+        self.ask_role(role::Event::Followed { committed, left: Duration::from_millis(left_ms), now: self.clock.now() })
     }
 
-    /// Passes the owner's progress to the machine after each step, and takes over when the role says so.
+    /// Applies results when enough of them wait, and takes over when the role says so. Called after each step.
     pub(super) fn follow(&mut self) -> Flow {
         let Some(committed) = self.member.as_ref().and_then(|member| member.role.followed()) else {
             return Flow::Continue(());
         };
-        self.new_plans().into_iter().try_for_each(|plan| self.handle(Event::Planned { plan, waiting: false }))?;
-        if committed > self.machine.committed {
-            self.state.totals.committed(committed);
-            self.handle(Event::Committed { batch: committed })?;
-        }
         let (goal, has_other_owner) = (self.resources.control.goal(), self.resources.control.has_other_owner());
-        let (behind, now) = (self.machine.uncomputed_plans(), self.clock.now());
-        stop_on(self.ask_role(role::Event::Stepped { goal, has_other_owner, behind, now }))?;
+        stop_on(self.ask_role(role::Event::Stepped { goal, has_other_owner, now: self.clock.now() }))?;
         if self.is_following() {
+            stop_on(self.save_followed(committed))?;
+            self.machine.follow(self.journal.manifest.batch, committed, self.journal.planned());
+            self.show();
             return Flow::Continue(());
         }
-        let committed = stop_on(self.take_over().map_err(|error| self.blame(error)))?;
-        self.state.totals.committed(committed);
-        self.contacts.published = committed;
-        self.handle(Event::TookOver { committed, plans: self.new_plans() })?;
+        let since = self.clock.now();
+        stop_on(self.recover_from_outside(Vec::new()).map_err(|error| self.blame(error)))?;
+        let (task, committed) = (&self.settings.application, self.machine.committed);
+        tracing::info!(task, %committed, took = ?(self.clock.now() - since), "a follower has taken over");
         self.go_live();
         self.first_tick()
     }
 
-    /// Returns the logged plans that the machine does not know.
-    fn new_plans(&self) -> Vec<Planned> {
-        self.journal.plans.planned().into_iter().filter(|plan| plan.last > self.machine.planned).collect()
+    /// Publishes a checkpoint of a batch that all sinks have, if one is due. Later results keep their output for a takeover.
+    fn save_followed(&mut self, committed: BatchTime) -> Result<()> {
+        let waited_ms = committed.as_ms().saturating_sub(self.journal.manifest.batch.as_ms());
+        if waited_ms == 0 || waited_ms < self.settings.checkpoint_interval_ms() && self.following.bytes < WAITING_BYTES
+        {
+            return Ok(());
+        }
+        if self.with_results(committed)?.last() != Some(&committed) {
+            return Err(too_old());
+        }
+        self.publish_results(self.manifest_after(committed, || self.following.log_end))?;
+        self.following.bytes = self.journal.plans.results().map(|(_, result)| result.bytes()).sum();
+        self.checkpointed(committed)
     }
+}
 
-    /// Does what is left of a start, and returns C.
-    fn take_over(&mut self) -> Result<BatchTime> {
-        let since = self.clock.now();
-        let starts = self.outputs.starts(&self.settings.application, &self.journal, &self.state.directory);
-        let Driver { outputs, journal, member, settings, clock, .. } = self;
-        let committed = fence_sinks(outputs, journal, member.as_mut(), settings, &starts, clock.clock.wall_ms())?;
-        let fenced = self.clock.now() - since;
-        if let Some(new) = self.outputs.sinks.iter().find(|sink| sink.keeps_cursors() && sink.cursor.is_none()) {
-            // Its first cursor belongs to the checkpoint, which the state has left behind.
-            return Err(Error::new(
-                ErrorKind::Retry,
-                format!("the last owner has never committed to sink `{}`", new.name),
-            ));
-        }
-        self.outputs.check_digests(self.machine.computed, &self.journal.checkpoint(), false)?;
-        let snapshot = self.journal.manifest.batch;
-        self.continue_records(snapshot);
-        self.introduce_sinks(snapshot)?;
-        self.create_note(committed);
-        if self.machine.uncomputed_plans() <= CAUGHT_UP_PLANS {
-            // What is left of the replay is not worth an empty first batch.
-            self.replayed();
-        }
-        self.start_sources(Vec::new())?;
-        tracing::info!(task = self.settings.application, %committed, ?fenced, took = ?(self.clock.now() - since), "a follower has taken over");
-        Ok(committed)
-    }
+fn too_old() -> Error {
+    Error::new(
+        ErrorKind::Retry,
+        "the results of the task's owner do not lead on from the fetched state. It is fetched again",
+    )
 }
 
 /// Stops the context if there is an error.

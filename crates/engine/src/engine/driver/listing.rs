@@ -6,8 +6,10 @@ use millpond_connector::error::Result;
 use millpond_connector::log::BatchPlan;
 use millpond_connector::time::BatchTime;
 use millpond_wal::durable::{failed, rename};
+use serde_json::Value;
 
 use super::Driver;
+use super::delivery::Owed;
 use crate::orders::{GivenOrder, Order, RECORDS_FILE};
 
 /// Maximum length of a listed key or value.
@@ -29,11 +31,28 @@ impl Driver {
         let Some(last) = waiting().next().map(|first| first.last.max(begun)) else {
             return;
         };
+        let plans: Vec<BatchPlan> = waiting().filter(|plan| plan.last <= last).cloned().collect();
+        self.list(|driver, add| driver.list_input(&plans, add));
+    }
+
+    /// Carries out an order to list, with the rows of which a sink refuses one.
+    pub(super) fn list_owed(&mut self, owed: &Owed) {
+        self.list(|driver, add| {
+            let (name, mut rows) = (&driver.outputs.sinks[owed.sink].name, 1..);
+            driver.read_owed(owed, |_, records| {
+                for (record, row) in records.iter().zip(&mut rows) {
+                    add(line_of(owed.batch, name, &owed.origin(row), record.key(), record.value()));
+                }
+                Ok(())
+            })
+        });
+    }
+
+    fn list(&mut self, lines: impl FnOnce(&mut Self, &mut dyn FnMut(Value)) -> Result<()>) {
         let is_wanted =
             |given: &GivenOrder| given.order == Order::Records && given.outcome.is_none() && !self.has_expired(given);
         let Some(mut given) = self.all_orders().unwrap_or_default().into_iter().find(is_wanted) else { return };
-        let plans: Vec<BatchPlan> = waiting().filter(|plan| plan.last <= last).cloned().collect();
-        given.outcome = Some(match self.write_list(&plans) {
+        given.outcome = Some(match self.write_list(lines) {
             Ok(()) => format!("Listed in {}/{RECORDS_FILE}", self.state.directory.name()),
             Err(error) => format!("Failed: {error}"),
         });
@@ -46,42 +65,41 @@ impl Driver {
         self.contacts.outside.answered_calls(&self.journal.plans.answers(batch))
     }
 
-    fn write_list(&mut self, plans: &[BatchPlan]) -> Result<()> {
+    fn write_list(&mut self, lines: impl FnOnce(&mut Self, &mut dyn FnMut(Value)) -> Result<()>) -> Result<()> {
         let path = self.state.directory.path().join(RECORDS_FILE);
         let (new, cannot) = (path.with_extension("new"), |error| failed("write", &path, error));
         path.parent().map_or(Ok(()), std::fs::create_dir_all).map_err(cannot)?;
         let (mut file, mut written) = (BufWriter::new(std::fs::File::create(&new).map_err(cannot)?), Ok(()));
+        lines(self, &mut |line| {
+            if written.is_ok() {
+                written = writeln!(file, "{line}");
+            }
+        })?;
+        written.and_then(|()| file.flush()).map_err(cannot)?;
+        rename(&new, &path)
+    }
+
+    fn list_input(&mut self, plans: &[BatchPlan], add: &mut dyn FnMut(Value)) -> Result<()> {
         for (plan, of) in plans.iter().flat_map(|plan| plan.sources.iter().map(move |of| (plan, of))) {
             let source = self.inputs.sources.iter_mut().find(|source| **source.name() == *of.source);
             let Some(source) = source.filter(|_| of.plan.records > 0) else { continue };
             source.list(&of.plan, &mut |record| {
-                let line = line_of(plan, &of.source, &record.origin, record.key.as_deref(), record.value.as_deref());
-                if written.is_ok() {
-                    written = writeln!(file, "{line}");
-                }
+                add(line_of(plan.last, &of.source, &record.origin, record.key.as_deref(), record.value.as_deref()));
             })?;
         }
         for plan in plans {
             for (operator, id, outcome) in self.answered_calls(plan.last) {
-                let line = line_of(plan, &operator, &id, None, Some(&outcome));
-                written = written.and_then(|()| writeln!(file, "{line}"));
+                add(line_of(plan.last, &operator, &id, None, Some(&outcome)));
             }
         }
-        written.and_then(|()| file.flush()).map_err(cannot)?;
-        rename(&new, &path)
+        Ok(())
     }
 }
 
-fn line_of(
-    plan: &BatchPlan,
-    source: &str,
-    origin: &str,
-    key: Option<&[u8]>,
-    value: Option<&[u8]>,
-) -> serde_json::Value {
+fn line_of(batch: BatchTime, source: &str, origin: &str, key: Option<&[u8]>, value: Option<&[u8]>) -> Value {
     let text = |bytes: &[u8]| String::from_utf8_lossy(&bytes[..bytes.len().min(SHOWN_BYTES)]).into_owned();
     serde_json::json!({
-        "batch": plan.last.as_ms(),
+        "batch": batch.as_ms(),
         "source": source,
         "origin": origin,
         "bytes": value.map_or(0, <[u8]>::len),

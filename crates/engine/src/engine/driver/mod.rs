@@ -7,6 +7,7 @@
 
 mod checkpoints;
 mod commands;
+mod delivery;
 mod failures;
 mod follower;
 pub(crate) mod lifecycle;
@@ -90,8 +91,6 @@ pub(crate) struct Driver {
     turn: Turn,
     /// How long the start of this process took.
     start_took: Duration,
-    /// The commands being executed freeze the state after the last computed batch.
-    is_freezing_next: bool,
     /// The newest batch that this process or an earlier one may have begun to compute.
     begun: BatchTime,
     /// In an outage: whether the state of C could be computed for readers, once that was tried.
@@ -100,6 +99,7 @@ pub(crate) struct Driver {
     /// When the pause of a postponed batch or of an outage ends.
     rest_ends: Option<Instant>,
     replay: Replay,
+    following: follower::Following,
     results: results::Results,
     rhythm: rhythm::Rhythm,
 }
@@ -221,9 +221,6 @@ impl Driver {
             self.hold_for_calls();
             self.machine.stop_pace = self.stop_pace();
             let commands = self.machine.handle(event);
-            // In a simulation, the committer cannot wait for another thread.
-            let freezes = |command: &Command| matches!(command, Command::Freeze { .. });
-            self.is_freezing_next = self.clock.runtime.has_threads() && commands.iter().any(freezes);
             if has_recovered && self.machine.is_live() {
                 self.reporting.forget_failure();
                 self.on_call.advice = None;
@@ -402,7 +399,7 @@ impl Driver {
         if let Some(mut member) = member {
             let leave = |limit: Result<Duration>| member.leave(&outputs, self.machine.snapshot, limit?);
             if let Some(Err(error)) = last_upload.take().map(leave) {
-                tracing::warn!(%error, "the next owner has to compute some batches again");
+                tracing::warn!(%error, "the next owner has to apply some results");
                 failure.get_or_insert(error);
             }
             member.close(failure.as_ref().map(Error::kind));

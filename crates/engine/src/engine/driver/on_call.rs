@@ -114,14 +114,17 @@ impl Driver {
         }
         self.withdraw_earlier_plans(unplanned)?;
         let (planned, outside) = (self.journal.planned(), self.contacts.outside.clone());
-        self.on_call.fixed = self.closed_until();
+        self.on_call.fixed = self.fixed_until();
         // Another machine of a cluster lacks the plan that has failed.
         self.on_call.until = Some(planned).filter(|planned| *planned > self.fixed_until() && self.member.is_none());
         for mut given in std::mem::take(&mut self.on_call.open) {
             let is_due = !self.has_expired(&given) && given.sought_after.is_none_or(|after| after >= planned);
+            let is_sink = |name: &str| self.outputs.sinks.iter().any(|sink| *sink.name == *name);
             let outcome = match &given.order {
                 Order::Seek { source, partition, to } if is_due => self.inputs.seek(source, partition.as_deref(), *to),
-                Order::Skip { source, .. } if is_due && !outside.obeys(source) => self.inputs.find(source).map(drop),
+                Order::Skip { source, .. } if is_due && !outside.obeys(source) && !is_sink(source) => {
+                    self.inputs.find(source).map(drop)
+                }
                 Order::Forget { operator, .. } if is_due && !outside.obeys(&format!("{operator}{FORGOTTEN}")) => {
                     let others = Vec::from_iter(outside.obeying(FORGOTTEN).iter().map(|name| format!("`{name}`")));
                     let others =
@@ -152,14 +155,6 @@ impl Driver {
             self.on_call.open.push(given);
         }
         Ok(())
-    }
-
-    /// Returns the newest batch that orders cannot change. If only some sinks have one, `accept` opens it for the others.
-    pub(super) fn closed_until(&self) -> BatchTime {
-        let fixed = self.fixed_until();
-        // Otherwise all sinks of an earlier start may have had it.
-        let is_known = self.has_cursors() && self.contacts.added.is_empty();
-        if is_known && self.is_accepted_by_order(fixed) { self.machine.committed.min(fixed) } else { fixed }
     }
 
     /// If the start has found no failed plan, orders to skip end with the plan that has all the input which waited then.
@@ -225,15 +220,25 @@ impl Driver {
         }
     }
 
-    /// Records what the batches up to this one have skipped for orders. Only their plans say so, and a checkpoint is about to drop these.
+    /// Records what the batches up to this one have skipped for orders. Only their results say so, and a checkpoint is about to drop these.
     pub(super) fn close_obeyed_orders(&mut self, committed: BatchTime) -> Result<()> {
-        for mut given in self.all_orders()?.into_iter().filter(|given| given.outcome.is_none()) {
+        let open = Vec::from_iter(self.all_orders()?.into_iter().filter(|given| given.outcome.is_none()));
+        if !open.is_empty() {
+            self.read_skipped(committed)?;
+        }
+        for mut given in open {
             if !self.skipped_for(&given, committed).is_empty() {
                 given.outcome = self.outcome_of(&given, committed);
-                self.store_order(&given)?;
-                self.on_call.open.retain(|open| open.id != given.id);
+                self.close_with(given)?;
             }
         }
+        Ok(())
+    }
+
+    /// Records the outcome that an order has got outside of a batch.
+    pub(super) fn close_with(&mut self, given: GivenOrder) -> Result<()> {
+        self.store_order(&given)?;
+        self.on_call.open.retain(|open| open.id != given.id);
         Ok(())
     }
 
@@ -252,8 +257,6 @@ impl Driver {
             Order::Forget { .. } if self.on_call.fixed < committed => {
                 Some("Nothing was dropped, because the key has no state".into())
             }
-            // Until then, a crash replays the batch again.
-            Order::Accept { batch } if self.journal.manifest.batch >= batch => Some("Done".into()),
             _ => self.has_expired(given).then(|| "Expired without effect".into()),
         }
     }
@@ -268,15 +271,6 @@ impl Driver {
             .filter(|skipped| skipped.order.as_ref() == Some(&given.id))
             .map(|skipped| skipped.record.origin)
             .collect()
-    }
-
-    /// Returns whether the replay of a batch may differ from what was committed.
-    pub(super) fn accepts(&self, replayed: BatchTime) -> bool {
-        self.settings.accept_changed_program || self.is_accepted_by_order(replayed)
-    }
-
-    fn is_accepted_by_order(&self, replayed: BatchTime) -> bool {
-        self.on_call.open.iter().any(|given| matches!(given.order, Order::Accept { batch } if batch >= replayed))
     }
 
     /// Returns how many failing records a batch may leave out, and the order that allows it.
@@ -311,25 +305,6 @@ impl Driver {
         }
     }
 
-    pub(super) fn advise_to_accept(&mut self) {
-        self.on_call.advice = Some(format!(
-            "To go on with the state of the replay, run `{COMMAND} accept {} --batch {}`, and start again",
-            self.place(),
-            self.fixed_until().as_ms()
-        ));
-    }
-
-    /// For a sink that refuses a batch which another one has committed.
-    pub(super) fn advise_to_diverge(&mut self, batch: BatchTime) {
-        self.list_records(Some(batch));
-        let (place, fixed_ms) = (self.place(), self.fixed_until().as_ms());
-        self.on_call.advice = Some(format!(
-            "The batch is committed elsewhere, and stays so. To leave a record out of the state and of the sinks that lack it, find it \
-             with `{COMMAND} records {place}`, run `{COMMAND} skip {place} SOURCE RECORD` and `{COMMAND} accept {place} --batch \
-             {fixed_ms}`, and start again"
-        ));
-    }
-
     pub(super) fn advise_to_skip(&mut self, batch: BatchTime) {
         self.list_records(Some(batch));
         let can_skip =
@@ -357,7 +332,7 @@ impl Driver {
     }
 }
 
-fn listed(mut items: Vec<String>) -> String {
+pub(super) fn listed(mut items: Vec<String>) -> String {
     if items.len() > LISTED {
         let more = items.split_off(LISTED).len();
         items.push(format!("{more} more"));

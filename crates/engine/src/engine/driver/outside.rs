@@ -1,11 +1,10 @@
-//! The driver's side of the operators that deal with the outside: it logs their answers, and tells them of commits.
+//! The driver's side of the operators that deal with the outside: it keeps their answers, and tells them of commits.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use std::time::{Duration, Instant};
 
-use crate::engine::stored::journal::when_there_is_room;
 use millpond_connector::error::{Error, Result};
 use millpond_connector::guard::{self, Place};
 use millpond_connector::source::Replay;
@@ -27,7 +26,7 @@ pub(super) struct Contacts {
     after_commit: Vec<Arc<dyn AfterCommit>>,
     /// The state that a handler may read as soon as it has its answer.
     readable: Vec<Readable>,
-    /// The answers of a batch that are not logged. If the batch fails, its next attempt gets them.
+    /// The answers of a batch that has no seal yet. If the batch fails, its next attempt gets them.
     pub(super) unlogged: BTreeMap<BatchTime, Answers>,
     /// The newest batch that a subscriber may have seen.
     pub(super) published: BatchTime,
@@ -107,7 +106,7 @@ impl Driver {
     }
 
     pub(super) fn is_fixed(&self, batch: BatchTime) -> bool {
-        self.is_following() || batch <= self.fixed_until()
+        batch <= self.fixed_until()
     }
 
     pub(super) fn has_cursors(&self) -> bool {
@@ -122,8 +121,7 @@ impl Driver {
     /// Returns what the operators need to know about a batch.
     pub(super) fn occasion(&self, batch: BatchTime) -> Occasion {
         let is_fixed = self.is_fixed(batch);
-        let to_skip =
-            if self.is_following() || batch <= self.closed_until() { Vec::new() } else { self.to_skip(batch) };
+        let to_skip = if is_fixed { Vec::new() } else { self.to_skip(batch) };
         let mut answers = self.answers(batch);
         let mut tables = self.journal.plans.get(batch).map(|plan| plan.tables.clone()).unwrap_or_default();
         for name in answers.0.iter_mut().map(|section| &mut section.part).chain(tables.iter_mut().map(|(name, _)| name))
@@ -136,11 +134,11 @@ impl Driver {
             batch,
             answers,
             is_fixed,
-            may_differ: !self.is_following() && (self.accepts(batch) || self.inputs.can_lose_records()),
+            may_differ: self.settings.accept_changed_program || self.inputs.can_lose_records(),
             tables,
             is_live: !is_fixed && batch >= self.journal.plans.answered(),
-            is_news: !self.is_following() && batch > self.contacts.published,
-            keeps_calls: is_fixed && to_skip.is_empty(),
+            is_news: batch > self.contacts.published,
+            keeps_calls: is_fixed,
             to_skip,
             lead_ms: self.journal.plans.get(batch).and_then(|plan| plan.lead_ms),
             run: self.journal.run,
@@ -150,33 +148,28 @@ impl Driver {
         }
     }
 
-    /// Keeps what an attempt of a batch has added to its answers. Returns whether there is any, and the operators whose requests differ.
-    pub(super) fn take_answers(&mut self) -> (bool, Vec<Arc<str>>) {
-        let Occasion { batch, answers, differing, .. } = std::mem::take(&mut *self.contacts.outside.occasion());
+    /// Keeps what an attempt of a batch has added to its answers. Returns whether there is any.
+    pub(super) fn take_answers(&mut self) -> bool {
+        let Occasion { batch, answers, .. } = std::mem::take(&mut *self.contacts.outside.occasion());
         let has_new = answers.0.len() > self.journal.plans.answers(batch).0.len();
         if has_new {
             self.contacts.unlogged.insert(batch, answers);
         }
-        (has_new, differing)
+        has_new
     }
 
-    pub(super) fn log_answers(&mut self, batch: BatchTime) -> Result<Event> {
-        if let Some(answers) = self.contacts.unlogged.get(&batch) {
-            fail::fail_point!("answers-received");
+    /// Makes the answers of a computed batch those of its plan.
+    pub(super) fn settle_answers(&mut self, batch: BatchTime) -> Result<()> {
+        if let Some(answers) = self.contacts.unlogged.remove(&batch) {
             let new = Answers(answers.0[self.journal.plans.answers(batch).0.len()..].to_vec());
-            let (runtime, waits) = (&self.clock.runtime, self.reporting.on_full_disk(self.clock.now_ms()));
-            when_there_is_room(runtime, self.settings.full_disk_wait, &waits, || {
-                self.journal.log_answers(batch, answers)
-            })?;
+            self.journal.plans.set_answers(batch, answers);
             for Skipped { strand: (source, ..), record, order, .. } in Skipped::all_in(&new)? {
                 tracing::warn!(source, origin = record.origin, %batch, order, "a record is skipped");
                 self.reporting.observer.metrics().skipped(source.split('/').next().unwrap_or_default());
             }
-            fail::fail_point!("answers-logged");
         }
         self.contacts.unlogged.retain(|of, _| *of > batch);
-        self.seal_result()?;
-        Ok(Event::Answered)
+        Ok(())
     }
 
     /// Called when this process begins to commit.

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use super::Driver;
 use crate::engine::base::aside::beside;
-use crate::engine::base::machine::{Event, Machine, Schedule};
+use crate::engine::base::machine::{Event, Machine};
 use crate::engine::base::manifest::{Additions, Manifest, SinkState};
 use crate::engine::base::settings::Settings;
 use crate::engine::parts::inputs::SourceContext;
@@ -21,7 +21,7 @@ use crate::engine::task::role;
 
 use millpond_connector::clock::Clock;
 use millpond_connector::error::{Error, ErrorKind, Result};
-use millpond_connector::log::LogEntry;
+use millpond_connector::log::{BatchPlan, LogEntry};
 
 use millpond_connector::sink::{Cursor, SinkStart};
 use millpond_connector::source::BlockId;
@@ -30,9 +30,17 @@ use millpond_connector::time::BatchTime;
 impl Driver {
     /// The second half of a start: sinks, state and sources. `unplanned` are the blocks in the log that are in no plan,
     /// with their sources.
-    pub(super) fn recover_from_outside(&mut self, schedule: Schedule, unplanned: Vec<(BlockId, String)>) -> Result<()> {
-        let (saved, may_apply) = (self.journal.manifest.batch, !self.with_results(self.journal.planned())?.is_empty());
-        self.inputs.prefetch(&self.journal.plans, &self.settings.application);
+    pub(super) fn recover_from_outside(&mut self, unplanned: Vec<(BlockId, String)>) -> Result<()> {
+        let (saved, has_followed) = (self.journal.manifest.batch, self.following.has_begun());
+        // A task learns only from its claim which results there are.
+        let may_apply = self.member.is_some() || self.journal.planned() > saved;
+        let plans = &self.journal.plans;
+        let is_copy = self.member.as_ref().is_some_and(|member| member.role.is_copy());
+        let is_computed = |plan: &&BatchPlan| plan.records() > 0 && (plan.earlier.is_some() || !is_copy);
+        self.inputs.prefetch(
+            plans.after(plans.newest_sealed().unwrap_or_default()).find(is_computed),
+            &self.settings.application,
+        );
         // The state is opened while the sinks wait for their servers. It is thrown away if the start is refused.
         let starts = self.outputs.starts(&self.settings.application, &self.journal, &self.state.directory);
         let Driver { outputs, journal, state, settings, member, .. } = self;
@@ -41,12 +49,15 @@ impl Driver {
             has_threads,
             || if may_apply { state.open_store(saved) } else { state.open(saved, &settings.renamed) },
             || {
-                peek_sinks(outputs, journal, member.as_ref(), settings, &starts)?;
+                if !has_followed {
+                    peek_sinks(outputs, journal, member.as_ref(), settings, &starts)?;
+                }
                 fence_sinks(outputs, journal, member.as_mut(), settings, &starts, wall_ms)
             },
         );
         committed?;
-        let opened = if may_apply { self.take_results(opened, &unplanned)? } else { opened };
+        self.begun = self.journal.planned();
+        let opened = if may_apply { self.take_results(opened, &unplanned, is_copy)? } else { opened };
         let snapshot = self.journal.manifest.batch;
         let committed = self.outputs.committed(snapshot);
         self.continue_records(snapshot);
@@ -56,7 +67,6 @@ impl Driver {
         let accepted = self.settings.accept_changed_program;
         let needs_old = |_: &Error| self.resources.control.lock().cannot_replay = true;
         self.journal.absent.check(&self.journal.plans, committed, accepted).inspect_err(needs_old)?;
-        // The maximum of all sinks, because each sink's output is compared with the replay.
         let replayed = self.outputs.replayed(committed);
         // An orchestrator does not start the former version again.
         let can_move = self.member.is_some() || self.alone.is_some();
@@ -82,7 +92,6 @@ impl Driver {
             || is_migrated
             || !undone.is_empty()
             || self.alone.as_ref().is_some_and(Alone::moves_in)
-            || self.member.as_ref().is_some_and(|member| member.skips_other_version)
         {
             self.check_removed(saved, committed, &undone)?;
             // Publish a checkpoint for the new program before its first batch runs (H12).
@@ -106,15 +115,12 @@ impl Driver {
         self.create_note(committed);
         self.inputs.pause_polling(self.has_records_to_replay());
         self.start_sources(unplanned)?;
-        self.machine = Machine::new(schedule, snapshot, committed, self.journal.plans.planned());
+        self.machine = Machine::new(self.machine.schedule(), snapshot, committed, self.journal.plans.planned());
         if !self.contacts.added.is_empty() {
             // An added sink begins at the checkpoint, but readers have seen later state.
             self.machine.reached = replayed;
         }
-        if self.logs_results() && replayed > snapshot {
-            // Results can lead on only from there.
-            self.machine.owes_full = replayed;
-        }
+        self.expect_replay(replayed)?;
         self.begin_replay();
         tracing::info!(
             directory = %self.state.directory.name(), %snapshot, %committed, planned = %self.machine.planned, "recovered"
@@ -125,8 +131,13 @@ impl Driver {
     /// Continues from the committed results, and opens the operators. Nothing is published yet, because the start may be refused.
     ///
     /// Returns the error of the state apart, because those about the program come first.
-    fn take_results(&mut self, opened: Result<()>, unplanned: &[(BlockId, String)]) -> Result<Result<()>> {
-        let settled = self.deliver_results()?;
+    fn take_results(
+        &mut self,
+        opened: Result<()>,
+        unplanned: &[(BlockId, String)],
+        is_copy: bool,
+    ) -> Result<Result<()>> {
+        let settled = self.deliver_results(is_copy)?;
         let applied = opened.and_then(|()| self.apply_results(settled));
         if settled > self.journal.manifest.batch {
             self.continue_from(self.manifest_after(settled, || unplanned.iter().map(|(block, _)| *block).min()));
@@ -135,11 +146,9 @@ impl Driver {
     }
 
     /// Starts the sources after the newest plan.
-    pub(super) fn start_sources(&mut self, mut unplanned: Vec<(BlockId, String)>) -> Result<()> {
+    fn start_sources(&mut self, mut unplanned: Vec<(BlockId, String)>) -> Result<()> {
         self.inputs.continue_after(&self.journal.plans, &self.journal.manifest);
-        if !self.is_following() {
-            self.take_orders(&mut unplanned)?;
-        }
+        self.take_orders(&mut unplanned)?;
         let clock: Arc<dyn Clock> = self.clock.clock.clone();
         let context = SourceContext {
             settings: &self.settings,
@@ -148,7 +157,6 @@ impl Driver {
             zero: self.journal.manifest.zero,
             observer: &self.reporting.observer,
             mailbox: &self.mailbox,
-            follows: self.is_following(),
         };
         self.inputs.start(unplanned, &context)?;
         for of in std::mem::take(&mut self.journal.plans.withdrawn).iter().flat_map(|plan| &plan.sources) {
@@ -182,6 +190,7 @@ impl Driver {
         self.outputs.recover(manifest);
         let committed = self.outputs.committed(manifest.batch);
         let (snapshot, replayed) = (manifest.batch, self.batches_after(manifest.batch));
+        self.expect_replay(self.outputs.replayed(committed))?;
         self.release(committed);
         self.contacts.reset();
         self.search()?;
@@ -196,7 +205,7 @@ impl Driver {
     pub(super) fn halt(&mut self) -> Result<()> {
         self.mailbox.incarnation += 1;
         self.inputs.pace.interrupted();
-        self.state.saving = None;
+        self.results.ordered = BatchTime::default();
         self.contacts.keep_effects(self.on_call.suspect.is_some());
         self.contacts.interrupt();
         self.outputs.abort()?;
@@ -322,11 +331,10 @@ impl Driver {
         let manifest = &self.journal.manifest;
         let sinks = self.outputs.sinks.iter().map(|sink| SinkState {
             name: sink.name.to_string(),
-            digest: sink.chain,
+            written: sink.written,
             introduced: sink.introduced,
             // Until the sink has a new cursor, the old one must not be mistaken for lost output.
             absent: sink.has_returned && sink.cursor.is_none(),
-            may_differ: sink.may_differ,
             remembered: manifest.sink(&sink.name).map(|kept| kept.remembered.clone()).unwrap_or_default(),
         });
         Manifest {
@@ -342,9 +350,9 @@ impl Driver {
     /// Commits a first cursor at S, without output, to each sink that has none, and then records this in the log (H3).
     pub(super) fn introduce_sinks(&mut self, snapshot: BatchTime) -> Result<()> {
         let (manifest, run) = (&self.journal.manifest, self.journal.run);
-        let first = |(number, sink): (usize, &SinkInfo)| {
+        let first = |(number, _): (usize, &SinkInfo)| {
             let (deployment, plans) = (manifest.deployment, manifest.plans);
-            (number, Cursor { deployment, run, batch: snapshot, plans, digest: sink.chain, records: 0 })
+            (number, Cursor { deployment, run, batch: snapshot, plans, digest: 0, records: 0 })
         };
         let sinks = self.outputs.sinks.iter().enumerate();
         let new = sinks.filter(|(_, sink)| sink.keeps_cursors() && sink.cursor.is_none());
@@ -352,14 +360,10 @@ impl Driver {
         if !cursors.is_empty() {
             let joins = cursors.iter().find(|(sink, _)| self.outputs.is_for_records(*sink));
             if let Some((member, (_, cursor))) = self.member.as_ref().zip(joins) {
-                self.outputs.record(self.mailbox.incarnation, snapshot, member.without_plan(), Vec::new());
+                self.outputs.record(snapshot, member.without_plan())?;
                 self.tell_role(role::Event::Recorded(cursor.clone()));
             }
-            self.outputs.commit(self.mailbox.incarnation, snapshot, cursors.clone(), Vec::new(), None);
-            self.mailbox.await_commit(&self.clock.runtime)?;
-        }
-        for (number, cursor) in cursors {
-            self.outputs.sinks[number].cursor = Some(cursor);
+            self.outputs.commit_now(snapshot, cursors, Arc::default())?;
         }
         for sink in self.outputs.sinks.iter_mut().filter(|sink| sink.keeps_cursors() && !sink.introduced) {
             self.journal.log.append(&LogEntry::SinkIntroduced(sink.name.to_string()))?;
@@ -396,7 +400,7 @@ pub(super) fn peek_sinks(
 }
 
 /// Shuts out earlier processes, and returns C.
-pub(super) fn fence_sinks(
+fn fence_sinks(
     outputs: &mut Outputs,
     journal: &mut Journal,
     member: Option<&mut Member>,

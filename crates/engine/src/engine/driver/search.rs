@@ -1,6 +1,6 @@
 //! Finds the records that make a batch fail, by bisection. Each trial starts from the checkpoint, and commits to no sink.
 //!
-//! The finding is logged with the answers of the batch, so a replay leaves out the same records without a search.
+//! The finding joins the answers of the batch, so its next attempt leaves out these records.
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};

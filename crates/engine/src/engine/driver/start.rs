@@ -161,9 +161,9 @@ impl Opened {
             memory,
             questions: Questions::default(),
             start_took: Duration::ZERO,
-            is_freezing_next: false,
             rest_ends: None,
             replay: Replay::default(),
+            following: Default::default(),
             results: Default::default(),
             rhythm,
         };
@@ -171,7 +171,7 @@ impl Opened {
         let goal = driver.resources.control.goal();
         let outcome = driver.choose_parser(goal, &parts).and_then(|()| match goal {
             Goal::Follow => driver.start_following(),
-            _ => driver.recover_from_outside(schedule, unplanned),
+            _ => driver.recover_from_outside(unplanned),
         });
         driver.started(is_new, began_ms, driver.clock.now() - since);
         match outcome {

@@ -2,7 +2,6 @@
 
 use millpond_connector::bytes::Reader;
 use millpond_connector::error::Result;
-use millpond_connector::time::BatchTime;
 
 use crate::engine::base::manifest::{Additions, Manifest};
 
@@ -18,8 +17,10 @@ pub(crate) fn complete(mut manifest: Manifest, version: u32, bytes: &mut Reader<
     manifest.routes = take_sink("cluster/routes").map(|sink| sink.remembered);
     manifest.additions = take_sink("program/additions").map(|sink| Additions {
         names: String::from_utf8_lossy(&sink.remembered).lines().map(String::from).collect(),
-        replayed: BatchTime::from_ms(sink.digest),
+        replayed: sink.written,
     });
+    // That field had a digest of the output, and each sink got every batch.
+    manifest.sinks.iter_mut().for_each(|sink| sink.written = manifest.batch);
     manifest.parser = manifest.accumulators.remove("").map(parser);
     // These settings of learners have become their defaults.
     for description in manifest.fingerprint.0.values_mut() {

@@ -13,8 +13,8 @@ const PLAN: u8 = 2;
 pub(crate) fn read(version: u32, bytes: &mut Reader<'_>) -> Result<TaskRecord> {
     let mut record = TaskRecord { deployment: bytes.fixed()?, run: bytes.fixed()?, ..TaskRecord::default() };
     if version > 1 {
-        (record.epoch, record.committed, record.digest) =
-            (bytes.u64()?, BatchTime::from_ms(bytes.u64()?), bytes.u64()?);
+        (record.epoch, record.committed) = (bytes.u64()?, BatchTime::from_ms(bytes.u64()?));
+        let _digest = bytes.u64()?;
     }
     record.checkpoints = bytes.list(Reader::text)?;
     record.successor = (version == 3).then(|| bytes.text()).transpose()?;

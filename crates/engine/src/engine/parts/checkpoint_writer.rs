@@ -12,9 +12,8 @@ use crate::engine::base::aside::on_threads;
 
 /// Messages to the thread.
 pub(crate) enum WriteJob {
-    /// Save frozen changes beside the database. Their batch may still be aborted. `saving` is dropped afterwards.
-    /// `manifest` is the engine's section.
-    Save { frozen: Frozen, store: StateStore, manifest: Vec<u8>, threads: usize, saving: Option<Sender<()>> },
+    /// Save frozen changes beside the database. Their batch may still be aborted.
+    Save { frozen: Frozen, store: StateStore, manifest: Vec<u8>, threads: usize },
     /// Write the changes to the database and publish a checkpoint.
     Write(Write),
     /// Answered once all earlier jobs are done and their state is released.
@@ -56,7 +55,7 @@ impl CheckpointWriter {
     /// Executes a job. Returns the recovery epoch and outcome of a write.
     pub(crate) fn run(&mut self, job: WriteJob) -> Option<(u64, Written)> {
         match job {
-            WriteJob::Save { mut frozen, store, manifest, threads, saving } => {
+            WriteJob::Save { mut frozen, store, manifest, threads } => {
                 if let Err(error) = frozen.save_in(threads, &|count, work| on_threads(threads, count, work)) {
                     // The store refuses all further work with this reason.
                     tracing::error!(%error, "the changes of a batch could not be saved");
@@ -67,7 +66,6 @@ impl CheckpointWriter {
                 } else {
                     store.prepare_changes(&mut frozen, &*self.snapshots, manifest.clone())
                 };
-                drop(saving);
                 self.saved = Some(Saved { frozen, store, manifest, is_prepared });
                 None
             }

@@ -5,7 +5,7 @@ use std::time::{Duration, Instant};
 
 use crossbeam_channel::Sender;
 
-use super::orders::{Order, OrderQueue, Saving, Waiting};
+use super::orders::{Feed, Order, OrderQueue, Waiting};
 use crate::engine::base::actor::{Runtime, Worker};
 use crate::engine::base::settings::Settings;
 use millpond_connector::error::{Error, ErrorKind, Result};
@@ -60,6 +60,8 @@ pub(crate) struct NamedSink {
     pub(crate) sink: UserCode<Box<dyn Sink>>,
     /// Whether it can commit several batches together.
     pub(crate) shares: bool,
+    /// Whether it can take back what it has been given. Other sinks get a batch only after the decision.
+    pub(crate) is_transactional: bool,
     /// The open batch, neither committed nor aborted.
     pub(crate) begun: Option<BatchTime>,
     /// How long it has worked since its last commit.
@@ -79,6 +81,7 @@ pub(crate) struct Committer {
 #[derive(Default)]
 struct Notes {
     remembered: Vec<Vec<u8>>,
+    transactions: Vec<Option<u64>>,
     idle_until: Option<BatchTime>,
 }
 
@@ -103,6 +106,11 @@ impl Committer {
     /// Returns the data that each sink stores in the next checkpoint, as of its newest cursor.
     pub(crate) fn remembered(&self) -> Vec<Vec<u8>> {
         self.notes.lock().unwrap_or_else(PoisonError::into_inner).remembered.clone()
+    }
+
+    /// Returns [`Sink::transaction`] of each sink.
+    pub(crate) fn transactions(&self) -> Vec<Option<u64>> {
+        self.notes.lock().unwrap_or_else(PoisonError::into_inner).transactions.clone()
     }
 
     /// Returns the earliest [`Sink::idle_until`].
@@ -177,8 +185,8 @@ impl<F: Fn(Outcome)> Work<F> {
                     (self.report)(Outcome { incarnation, batch, result: Err(error), busy: Vec::new() });
                 }
             }
-            Order::Commit { incarnation, batch, cursors, positions, saving } => {
-                let result = self.commit(batch, &cursors, &positions, saving).and_then(|()| self.remember());
+            Order::Commit { incarnation, batch, cursors, positions, before, after } => {
+                let result = self.commit_in_order(batch, cursors, &positions, (before, after));
                 self.failed = result.is_err();
                 let busy = self.sinks.iter_mut().map(|sink| (sink.name.clone(), std::mem::take(&mut sink.busy)));
                 let busy = busy.collect();
@@ -187,13 +195,13 @@ impl<F: Fn(Outcome)> Work<F> {
             Order::Append { sink, records, cursor, answer } => {
                 let batch = cursor.batch;
                 let written = self.write(batch, batch, sink, records, &[]);
-                let _ = answer.send(written.and_then(|()| self.commit(batch, &[(sink, cursor)], &[], None)));
+                let _ = answer.send(written.and_then(|()| self.commit(batch, &[(sink, cursor)], &[])));
             }
             Order::WriteNow { batch, of, sink, records, positions, answer } => {
                 let _ = answer.send(self.write(batch, of, sink, records, &positions));
             }
             Order::CommitNow { batch, cursors, positions, answer } => {
-                let _ = answer.send(self.commit(batch, &cursors, &positions, None).and_then(|()| self.remember()));
+                let _ = answer.send(self.commit(batch, &cursors, &positions).and_then(|()| self.remember()));
             }
             Order::Rehearse { cursors, output, positions, answer } => {
                 let batch = cursors.first().map(|(_, cursor)| cursor.batch).unwrap_or_default();
@@ -235,11 +243,14 @@ impl<F: Fn(Outcome)> Work<F> {
     }
 
     fn remember(&self) -> Result<()> {
-        let mut notes = Notes { remembered: Vec::new(), idle_until: Some(BatchTime::NEVER) };
+        let mut notes = Notes { idle_until: Some(BatchTime::NEVER), ..Notes::default() };
         for named in &self.sinks {
-            let said = named.sink.ask(Place::SinkRemember, |sink| (sink.remember(), sink.idle_until()));
-            let (remembered, idle_until) = said.map_err(|error| error.context(format!("sink `{}`", named.name)))?;
+            let said =
+                named.sink.ask(Place::SinkRemember, |sink| (sink.remember(), sink.transaction(), sink.idle_until()));
+            let (remembered, transaction, idle_until) =
+                said.map_err(|error| error.context(format!("sink `{}`", named.name)))?;
             notes.remembered.push(remembered);
+            notes.transactions.push(transaction);
             notes.idle_until = notes.idle_until.min(idle_until);
         }
         *self.notes.lock().unwrap_or_else(PoisonError::into_inner) = notes;
@@ -277,18 +288,47 @@ impl<F: Fn(Outcome)> Work<F> {
         Ok(())
     }
 
-    fn commit(
+    /// Commits a batch to the sinks that need it: first to the transactional ones, of which the first decides, and then to the others.
+    fn commit_in_order(
         &mut self,
         batch: BatchTime,
-        cursors: &[(usize, Cursor)],
+        cursors: Vec<(usize, Cursor)>,
         positions: &[SourcePositions],
-        saving: Option<Saving>,
+        (before, after): (Option<Feed>, Option<Feed>),
     ) -> Result<()> {
-        self.prepare(batch, cursors, positions)?;
-        // Of a committed batch whose changes are saved, a restart computes nothing again.
-        if let Some(Saving { saved, limit }) = saving {
-            let _ = saved.recv_timeout(limit);
+        let (first, others) = cursors.into_iter().partition(|(sink, _)| self.sinks[*sink].is_transactional);
+        for (feed, cursors) in [(before, first), (after, others)] {
+            feed.map_or(Ok(()), |feed| feed(&mut |sink, of, records| self.write(batch, of, sink, records, positions)))?;
+            let cursors = self.needed(batch, cursors, positions)?;
+            self.commit(batch, &cursors, positions)?;
         }
+        self.remember()
+    }
+
+    /// Drops the cursors of the sinks that have no use for a batch, so that their servers may be away.
+    fn needed(
+        &self,
+        batch: BatchTime,
+        mut cursors: Vec<(usize, Cursor)>,
+        positions: &[SourcePositions],
+    ) -> Result<Vec<(usize, Cursor)>> {
+        let mut asked = vec![(false, None); self.sinks.len()];
+        for (number, _) in &cursors {
+            let named = &self.sinks[*number];
+            let said = named.sink.ask(Place::SinkRemember, |sink| {
+                let is_due = || sink.idle_until().is_none_or(|until| until <= batch) || sink.would_publish(positions);
+                (named.begun.is_some() || is_due(), sink.transaction())
+            });
+            asked[*number] = said.map_err(|error| error.context(format!("sink `{}`", named.name)))?;
+        }
+        // A further cursor in a transaction costs nothing, and spares a start the search for an old one.
+        cursors
+            .retain(|(sink, _)| asked[*sink].0 || asked[*sink].1.is_some() && asked.contains(&(true, asked[*sink].1)));
+        Ok(cursors)
+    }
+
+    fn commit(&mut self, batch: BatchTime, cursors: &[(usize, Cursor)], positions: &[SourcePositions]) -> Result<()> {
+        self.prepare(batch, cursors, positions)?;
         for (sink, _) in cursors {
             let named = &mut self.sinks[*sink];
             named.of_batch(batch, Place::SinkCommit, |sink| sink.commit())?;

@@ -93,36 +93,37 @@ impl Outputs {
         })
     }
 
-    /// Stores the cursors and returns C, their minimum. A sink without a cursor, either new or at-least-once, counts as
-    /// being at S.
+    /// Stores the cursors and returns C, their minimum. A sink counts as being at S if its cursor is older, because it has had
+    /// no output since, or if it has none, because it is new or at-least-once.
     pub(crate) fn take_cursors(&mut self, cursors: Vec<Option<Cursor>>, snapshot: BatchTime) -> BatchTime {
-        for (sink, cursor) in self.sinks.iter_mut().zip(cursors) {
+        for ((sink, cursor), transaction) in self.sinks.iter_mut().zip(cursors).zip(self.committer.transactions()) {
+            sink.transaction = transaction;
             sink.cursor = cursor.filter(|_| sink.keeps_cursors());
-            sink.is_fenced = true;
         }
         self.committed(snapshot)
     }
 
     /// Returns C.
     pub(crate) fn committed(&self, snapshot: BatchTime) -> BatchTime {
-        let at = |sink: &SinkInfo| sink.cursor.as_ref().map_or(snapshot, |cursor| cursor.batch);
+        let at = |sink: &SinkInfo| sink.cursor.as_ref().map_or(snapshot, |cursor| cursor.batch.max(snapshot));
         // Without sinks, it is unknown what was committed: everything after S runs again, at least once.
         self.sinks.iter().map(at).min().unwrap_or(snapshot)
     }
 
-    /// Returns the newest committed batch of any sink, at least C. Each sink's output is compared with the replay up to
-    /// there.
+    /// Returns the newest committed batch of any sink, at least C.
     pub(crate) fn replayed(&self, committed: BatchTime) -> BatchTime {
         let cursors = self.sinks.iter().filter_map(|sink| sink.cursor.as_ref());
         cursors.map(|cursor| cursor.batch).max().unwrap_or(committed).max(committed)
     }
 
-    /// Returns the digests to those of the checkpoint.
+    /// Continues from what a checkpoint says about the sinks.
     pub(crate) fn recover(&mut self, manifest: &Manifest) {
         for sink in &mut self.sinks {
-            sink.chain = manifest.sink(&sink.name).map_or(0, |kept| kept.digest);
-            sink.may_differ = manifest.sink(&sink.name).is_some_and(|kept| kept.may_differ);
-            sink.uncommitted_records = 0;
+            let kept = manifest.sink(&sink.name);
+            (sink.written, sink.uncommitted_records) = (kept.map(|kept| kept.written).unwrap_or_default(), 0);
+            if kept.is_some_and(|kept| kept.introduced && !kept.absent) {
+                (sink.introduced, sink.has_returned) = (true, false);
+            }
         }
     }
 }

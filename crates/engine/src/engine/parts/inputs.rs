@@ -111,8 +111,6 @@ pub(crate) struct SourceContext<'a> {
     pub(crate) zero: BatchTime,
     pub(crate) observer: &'a Observer,
     pub(crate) mailbox: &'a Mailbox,
-    /// The sources only read the plans of another process.
-    pub(crate) follows: bool,
 }
 
 impl Inputs {
@@ -176,8 +174,7 @@ impl Inputs {
     }
 
     /// Lets the sources begin to fetch what a restart has to compute again.
-    pub(crate) fn prefetch(&mut self, plans: &Plans, application: &str) {
-        let first = plans.after(plans.newest_sealed().unwrap_or_default()).find(|plan| plan.records() > 0);
+    pub(crate) fn prefetch(&mut self, first: Option<&BatchPlan>, application: &str) {
         for source in &mut self.sources {
             let name = source.name().clone();
             let plan = first.and_then(|plan| planned(plan, &name));
@@ -187,7 +184,7 @@ impl Inputs {
 
     /// Starts the sources. `blocks` are those in the log that are in no plan, with their sources.
     pub(crate) fn start(&mut self, blocks: Vec<(BlockId, String)>, context: &SourceContext<'_>) -> Result<()> {
-        let SourceContext { settings, log, clock, zero, observer, mailbox, follows } = context;
+        let SourceContext { settings, log, clock, zero, observer, mailbox } = context;
         self.holds.reset();
         self.deadlines.reset();
         self.announce_capacity();
@@ -222,12 +219,9 @@ impl Inputs {
                 clock: (*clock).clone(),
                 events: SourceEvents::new(report),
             };
-            let started =
-                self.at_work.waits().count(|| if *follows { source.follow(start) } else { source.start(start) });
+            let started = self.at_work.waits().count(|| source.start(start));
             started.map_err(|error| error.context(format!("source `{}`", source.name())))?;
-            if !follows {
-                observer.source(number).started();
-            }
+            observer.source(number).started();
         }
         // Blocks of removed sources no longer keep log segments alive.
         by_source.into_values().flatten().for_each(|block| self.unplanned.remove(block));

@@ -12,9 +12,20 @@ use super::committer::Outcome;
 use super::questions::{Question, Reading};
 use super::workers::Computed;
 use crate::engine::base::actor::Runtime;
+use crate::engine::base::results::Sealed;
 use crate::engine::stored::checkpoints::Uploaded;
 use crate::engine::stored::record::TaskRecord;
 use millpond_connector::error::{Error, ErrorKind, Result};
+use millpond_connector::source::BlockId;
+
+/// A record of the task's owner.
+pub(crate) struct Followed {
+    pub(crate) record: TaskRecord,
+    /// Of its plan.
+    pub(crate) result: Option<Sealed>,
+    /// The results of later records are after this position in the follower's log.
+    pub(crate) log_end: BlockId,
+}
 
 /// Messages to the driver.
 pub(crate) enum Message {
@@ -44,7 +55,7 @@ pub(crate) enum Message {
     /// What no uploaded checkpoint needs was deleted.
     Cleaned(Result<()>),
     /// The owner of the task has committed a record; `None` when the follower first reaches the end of the task log.
-    Followed(Result<Option<TaskRecord>>),
+    Followed(Result<Option<Box<Followed>>>),
     /// A thread of the engine has panicked, so its work will never finish.
     Died(&'static str),
 }
@@ -135,23 +146,6 @@ impl Mailbox {
     pub(crate) fn drop_reports(&self) {
         let others = self.take_all().into_iter().filter(|message| message.epoch().is_none());
         others.for_each(|message| drop(self.outbox.send(message)));
-    }
-
-    /// Waits for the outcome of a commit during a start.
-    ///
-    /// # Errors
-    /// Returns the commit's error, or [`ErrorKind::Stopped`] if the user stops the context meanwhile.
-    pub(crate) fn await_commit(&self, runtime: &Runtime) -> Result<()> {
-        loop {
-            match runtime.receive(&self.inbox) {
-                Ok(Message::Outcome(outcome)) => return outcome.result,
-                Ok(Message::StopNow | Message::StopGracefully) => {
-                    return Err(Error::new(ErrorKind::Stopped, "stopped while recovering"));
-                }
-                Ok(_) => {}
-                Err(_) => return Err(Error::new(ErrorKind::Restart, "the thread that commits has died")),
-            }
-        }
     }
 
     /// Returns an error that a source reported at the end of a graceful stop.

@@ -2,9 +2,8 @@
 //! the tasks instead of filling the memory.
 
 use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError};
-use std::time::Duration;
 
-use crossbeam_channel::{Receiver, Sender};
+use crossbeam_channel::Sender;
 
 use millpond_connector::error::Result;
 use millpond_connector::sink::{Cursor, Records, SinkStart, SourcePositions};
@@ -30,8 +29,10 @@ pub(crate) enum Order {
         batch: BatchTime,
         cursors: Vec<(usize, Cursor)>,
         positions: Arc<[SourcePositions]>,
-        /// If the changes of the batch are being saved.
-        saving: Option<Saving>,
+        /// The records for other machines.
+        before: Option<Feed>,
+        /// The output for the sinks without transactions.
+        after: Option<Feed>,
     },
     /// Commit records to one sink, outside of any batch. No batch is open.
     Append {
@@ -83,13 +84,8 @@ pub(crate) enum Order {
     },
 }
 
-/// The changes of a batch are being saved. Its commit waits for that.
-pub(crate) struct Saving {
-    /// Disconnected when they are saved.
-    pub(crate) saved: Receiver<()>,
-    /// Maximum time to wait.
-    pub(crate) limit: Duration,
-}
+/// Passes output that waits in the log to a function, each part with its sink and the batch that has produced it.
+pub(crate) type Feed = Box<dyn FnOnce(&mut dyn FnMut(usize, BatchTime, Records) -> Result<()>) -> Result<()> + Send>;
 
 /// Sends output to the committer. Can be cloned and used from any thread.
 #[derive(Clone)]
@@ -121,13 +117,6 @@ impl Waiting {
 pub(crate) struct Room {
     waiting: Option<Arc<Waiting>>,
     bytes: usize,
-}
-
-impl Room {
-    /// For output that is not limited.
-    pub(crate) fn none() -> Self {
-        Room { waiting: None, bytes: 0 }
-    }
 }
 
 impl Drop for Room {
@@ -180,7 +169,7 @@ mod tests {
     use super::*;
     use crate::engine::base::actor::Runtime;
     use crate::engine::base::settings::Settings;
-    use crate::engine::parts::committer::{AtWork, Committer, NamedSink, Outcome};
+    use crate::engine::parts::committer::{AtWork, Committer, NamedSink};
     use millpond_connector::guard::UserCode;
     use millpond_connector::sink::{Guarantee, Sink};
 
@@ -224,6 +213,7 @@ mod tests {
         let (let_pass, passes) = unbounded();
         let sink = NamedSink {
             name: "out".into(),
+            is_transactional: true,
             sink: UserCode::new(Box::new(Slow(passes))),
             shares: false,
             begun: None,
@@ -272,29 +262,5 @@ mod tests {
         drop(large);
         assert!(committer.recv().is_ok());
         tasks.join().expect("the tasks have ended");
-    }
-
-    #[test]
-    fn a_commit_waits_for_the_saved_changes_up_to_its_limit() {
-        let limit = Duration::from_secs(60);
-        let (report, committed) = unbounded();
-        let settings = Settings::new("test");
-        let report = move |outcome: Outcome| report.send(outcome.batch.as_ms()).expect("the test waits");
-        let committer = Committer::start(&Runtime::default(), Vec::new(), &settings, report).expect("it starts");
-        let commit = |batch: u64, limit: Duration| {
-            let (saving, saved) = crossbeam_channel::bounded::<()>(0);
-            let (batch, positions) = (BatchTime::from_ms(batch), Arc::new([]));
-            let saved = Some(Saving { saved, limit });
-            committer.order(Order::Commit { incarnation: 0, batch, cursors: Vec::new(), positions, saving: saved });
-            saving
-        };
-        let never_saved = commit(1, Duration::ZERO);
-        assert_eq!(committed.recv_timeout(limit), Ok(1));
-        drop(never_saved);
-        let saving = commit(2, limit);
-        assert!(committed.recv_timeout(Duration::from_millis(50)).is_err(), "the changes are not saved yet");
-        drop(saving);
-        assert_eq!(committed.recv_timeout(limit), Ok(2));
-        committer.close();
     }
 }

@@ -5,26 +5,24 @@ use std::time::Duration;
 
 use super::committer::{AtWork, Committer, NamedSink};
 use super::mailbox::{Message, Reporter};
-use super::orders::{Order, Room, Saving};
+use super::orders::{Feed, Order};
 use crate::engine::base::actor::Runtime;
 use crate::engine::base::manifest::{Manifest, SinkState};
-use crate::engine::base::results::OpenResult;
-use crate::engine::base::rules::Stored;
+use crate::engine::base::results::{OpenResult, Section};
 use crate::engine::base::settings::Settings;
+use crate::engine::stored::journal::Journal;
 use crate::engine::stored::refusals::SINK;
 use crate::stream::{Epoch, GraphParts, OutputTarget, SinkEntry};
 use millpond_connector::error::Result;
 use millpond_connector::guard::Place;
-use millpond_connector::incidents::{Incident, Incidents};
 use millpond_connector::log::BatchPlan;
-use millpond_connector::sink::{Cursor, Digest, Guarantee, Records, Shared, SourcePositions};
+use millpond_connector::sink::{Cursor, Guarantee, Records, Shared, SourcePositions};
 use millpond_connector::time::BatchTime;
 
 /// Smaller output of a task is never divided.
 const LEAST_PIECE_BYTES: usize = 2 << 20;
 
 pub(crate) struct Outputs {
-    incidents: Incidents,
     pub(crate) sinks: Vec<SinkInfo>,
     pub(crate) committer: Committer,
     /// Data shared by the sinks, kept across recoveries.
@@ -44,21 +42,17 @@ pub(crate) struct SinkInfo {
     /// A hash of its description and its encoding.
     pub(crate) encoding: u64,
     pub(crate) guarantee: Guarantee,
-    checks_in_commit: bool,
+    /// See [`Sink::transaction`](millpond_connector::sink::Sink::transaction).
+    pub(super) transaction: Option<u64>,
+    pub(crate) checks_in_commit: bool,
     takes_pieces: bool,
     /// Its cursor at the last recovery.
     pub(crate) cursor: Option<Cursor>,
-    /// This process has fenced it. A follower has not, and sends it nothing.
-    pub(crate) is_fenced: bool,
     pub(crate) introduced: bool,
     /// The sink was missing from the program at the newest checkpoint, so its cursor may be older than that.
     pub(crate) has_returned: bool,
-    /// Chained digest of the output up to the last computed batch.
-    pub(crate) chain: u64,
-    /// The chain lacks the output of a batch that an earlier release has planned, so it continues from the sink's cursor.
-    pub(crate) may_differ: bool,
-    /// Another machine may compute other output from the same plans (ML8).
-    is_machine_dependent: bool,
+    /// The newest computed batch with output for it.
+    pub(crate) written: BatchTime,
     /// Records computed since the last commit command.
     pub(crate) uncommitted_records: u64,
 }
@@ -94,12 +88,10 @@ impl SinkInfo {
             checks_in_commit,
             takes_pieces,
             cursor: None,
-            is_fenced: false,
+            transaction: None,
             introduced: !kept.is_some_and(|kept| kept.absent) && is_introduced,
             has_returned: kept.is_some_and(|kept| kept.absent),
-            chain: kept.map_or(0, |kept| kept.digest),
-            may_differ: kept.is_some_and(|kept| kept.may_differ),
-            is_machine_dependent: parts.machine_dependent.contains(&entry.name),
+            written: kept.map(|kept| kept.written).unwrap_or_default(),
             uncommitted_records: 0,
         };
         let SinkEntry { name, sink, .. } = entry;
@@ -110,6 +102,7 @@ impl SinkInfo {
                 name,
                 sink,
                 shares,
+                is_transactional: guarantee == Guarantee::Transactional,
                 begun: None,
                 busy: Duration::ZERO,
                 at_work,
@@ -123,9 +116,13 @@ impl SinkInfo {
         self.guarantee != Guarantee::AtLeastOnce
     }
 
+    pub(crate) fn is_transactional(&self) -> bool {
+        self.guarantee == Guarantee::Transactional
+    }
+
     /// Returns whether the sink still has to commit a batch.
     fn is_to_commit(&self, batch: BatchTime) -> bool {
-        self.is_fenced && self.cursor.as_ref().is_none_or(|cursor| cursor.batch < batch)
+        self.cursor.as_ref().is_none_or(|cursor| cursor.batch < batch)
     }
 }
 
@@ -153,7 +150,6 @@ impl Outputs {
         let report = move |outcome| reporter.send(Message::Outcome(outcome));
         let committer = Committer::start(runtime, named, settings, report)?;
         Ok(Outputs {
-            incidents: parts.incidents.clone(),
             sinks,
             committer,
             shared: parts.shared_by_sinks.clone(),
@@ -166,16 +162,38 @@ impl Outputs {
     /// Returns the place of a sink in a commit.
     ///
     /// Records for other machines commit first: no sink may have a batch whose plan only this machine knows (CL18). Sinks that can
-    /// still refuse a record follow, so that an order can leave it out everywhere.
-    fn rank(&self, sink: usize) -> (bool, bool) {
-        (!self.is_for_records(sink), !self.sinks[sink].checks_in_commit)
+    /// still refuse a record follow, so that an order can leave it out everywhere. Those without transactions come last.
+    pub(crate) fn rank(&self, sink: usize) -> (bool, bool, bool) {
+        (!self.sinks[sink].is_transactional(), !self.is_for_records(sink), !self.sinks[sink].checks_in_commit)
     }
 
-    /// Returns whether the result of a batch has the output of a sink. That of the first sink with a cursor is not needed, because
-    /// its commit decides whether the result counts.
+    /// Returns whether the result of a batch has the output of a sink. That of the first transaction is not needed, because no result
+    /// counts without it.
     pub(crate) fn is_logged(&self, sink: usize, batch: BatchTime) -> bool {
-        let with_cursors = (0..self.sinks.len()).filter(|number| self.sinks[*number].keeps_cursors());
-        self.sinks[sink].is_to_commit(batch) && with_cursors.min_by_key(|number| self.rank(*number)) != Some(sink)
+        let own = &self.sinks[sink];
+        let first = (0..self.sinks.len()).min_by_key(|number| self.rank(*number)).unwrap_or(sink);
+        let is_first = first == sink || own.transaction.is_some() && own.transaction == self.sinks[first].transaction;
+        own.is_to_commit(batch) && !(is_first && own.is_transactional())
+    }
+
+    /// Returns the logged output that the sinks without transactions get with the commit of the batches in a range.
+    pub(crate) fn held_back(&self, journal: &Journal, after: BatchTime, until: BatchTime) -> Option<Feed> {
+        let sinks = self.sinks.iter().enumerate().filter(|(_, sink)| !sink.is_transactional() && sink.written > after);
+        let sinks = Vec::from_iter(sinks.map(|(number, sink)| (number, sink.name.clone())));
+        if sinks.is_empty() {
+            return None;
+        }
+        let plans = journal.plans.after(after).take_while(|plan| plan.last <= until);
+        let results = Vec::from_iter(plans.filter_map(|plan| journal.plans.result(plan.last).cloned()));
+        let log = journal.log.clone();
+        Some(Box::new(move |write| {
+            let mut each = |section: Section<'_>| {
+                let Section::Output { sink, of, records } = section else { return Ok(()) };
+                let waiting = sinks.iter().find(|(_, name)| **name == *sink);
+                waiting.map_or(Ok(()), |(number, _)| write(*number, of, Records::decode(records)?))
+            };
+            results.iter().try_for_each(|result| result.read(&*log, &mut each))
+        }))
     }
 
     /// Writes logged output of the batch `of`, to be committed with `batch`, and waits.
@@ -189,7 +207,7 @@ impl Outputs {
         self.committer.ask(|answer| Order::WriteNow { batch, of, sink, records, positions, answer })?
     }
 
-    /// Commits logged output, and waits.
+    /// Commits cursors with what was written for them, and waits.
     pub(crate) fn commit_now(
         &mut self,
         batch: BatchTime,
@@ -215,17 +233,17 @@ impl Outputs {
         let batch = plan.last;
         let (queue, positions): (_, Arc<[SourcePositions]>) = (self.committer.queue(), positions.into());
         let target = |(number, sink): (usize, &SinkInfo)| {
-            if plan.earlier.is_some() && !sink.is_to_commit(batch) {
-                return OutputTarget::unused();
-            }
             let Some(queue) = queue.clone().filter(|_| sink.is_to_commit(batch)) else {
-                return OutputTarget::new(None);
+                return OutputTarget::unused();
             };
             let positions = positions.clone();
             let (name, result) = (sink.name.clone(), result.filter(|_| self.is_logged(number, batch)).cloned());
+            let is_held_back = result.is_some() && !sink.is_transactional();
             let write = move |of, records| {
                 result.iter().for_each(|result| result.add_output(&name, of, &records));
-                queue.write(incarnation, batch, of, number, records, positions.clone());
+                if !is_held_back {
+                    queue.write(incarnation, batch, of, number, records, positions.clone());
+                }
             };
             let piece_bytes =
                 if sink.takes_pieces { (self.buffer_bytes as usize / 2).max(LEAST_PIECE_BYTES) } else { usize::MAX };
@@ -234,45 +252,14 @@ impl Outputs {
         self.sinks.iter().enumerate().map(target).collect()
     }
 
-    /// Adds the output of a computed batch to the sinks' digests. `digests` are in the order of the sinks. `is_earlier` says that an
-    /// earlier release has planned the batch.
-    pub(crate) fn computed(&mut self, batch: BatchTime, digests: &[Digest], is_earlier: bool) {
-        for (sink, digest) in self.sinks.iter_mut().zip(digests) {
-            sink.chain = digest.chain(sink.chain, batch);
-            // The next cursor of a sink gets this chain, whatever it lacks.
-            sink.may_differ = (sink.may_differ || is_earlier) && !sink.is_to_commit(batch);
-            sink.uncommitted_records += if sink.is_to_commit(batch) { digest.count } else { 0 };
-        }
-    }
-
-    /// Compares the replayed output with the committed output of each sink whose cursor is at this batch. If the user
-    /// has `accepted` a changed program, the committed digest is continued instead. Returns the sinks whose mismatch
-    /// was accepted.
-    pub(crate) fn check_digests(
-        &mut self,
-        batch: BatchTime,
-        stored: &Stored<'_>,
-        accepted: bool,
-    ) -> Result<Vec<Arc<str>>> {
-        let mut differing = Vec::new();
-        for sink in &mut self.sinks {
-            let Some(cursor) = sink.cursor.as_ref().filter(|cursor| cursor.batch == batch) else { continue };
-            if std::mem::take(&mut sink.may_differ) {
-                sink.chain = cursor.digest;
-            } else if accepted {
-                differing.extend((sink.chain != cursor.digest).then(|| sink.name.clone()));
-                sink.chain = cursor.digest;
-            } else if sink.is_machine_dependent && sink.chain != cursor.digest {
-                let detail = format!(
-                    "replayed output differs from committed output of batch {batch}, which stays as it is: the sink follows a model whose results depend on the CPU"
-                );
-                self.incidents.at(sink.name.clone()).note(Incident::ReplayOnOtherCpu, 1, detail);
-                sink.chain = cursor.digest;
-            } else {
-                stored.check_digest(&sink.name, cursor, sink.chain)?;
+    /// Notes how many records a computed batch has sent to each sink.
+    pub(crate) fn computed(&mut self, batch: BatchTime, sent: &[u64]) {
+        for (sink, records) in self.sinks.iter_mut().zip(sent) {
+            sink.uncommitted_records += records;
+            if *records > 0 || *sink.name == *SINK {
+                sink.written = batch;
             }
         }
-        Ok(differing)
     }
 
     /// Returns the sink for the records that other machines read, with its number.
@@ -290,12 +277,9 @@ impl Outputs {
         self.records()?.1.cursor.as_ref().map(|cursor| cursor.batch)
     }
 
-    /// Adds records for other machines to a batch, before its commit is ordered.
-    pub(crate) fn record(&self, incarnation: u64, batch: BatchTime, records: Records, positions: Vec<SourcePositions>) {
-        let Some((sink, _)) = self.records().filter(|_| !records.is_empty()) else { return };
-        // They are small, and the driver must not wait for the sinks.
-        let (positions, room) = (positions.into(), Room::none());
-        self.committer.order(Order::Write { incarnation, batch, of: batch, sink, records, positions, room });
+    /// Writes records for other machines, which the next [`commit_now`](Self::commit_now) commits.
+    pub(crate) fn record(&self, batch: BatchTime, records: Records) -> Result<()> {
+        self.records().map_or(Ok(()), |(sink, _)| self.write_now(sink, (batch, batch), records, Arc::default()))
     }
 
     /// Commits records for other machines outside of any batch, and waits. `cursor` repeats the newest committed one.
@@ -309,42 +293,28 @@ impl Outputs {
         self.committer.ask(|answer| Order::Finish { answer })?
     }
 
-    /// Returns whether [`digest`](Self::digest) covers all output. A follower that has computed plans of an earlier release has no cursors
-    /// to continue from.
-    pub(crate) fn has_digest(&self) -> bool {
-        self.sinks.iter().all(|sink| !sink.may_differ)
-    }
-
-    /// Returns a digest of the output up to the last computed batch, which is the same on every machine.
-    pub(crate) fn digest(&self) -> u64 {
-        self.sinks
-            .iter()
-            .filter(|sink| !sink.is_machine_dependent)
-            .fold(0, |digest, sink| digest.wrapping_add(sink.chain))
-    }
-
     /// Returns the cursors to commit, by sink. `cursor` has what they have in common.
     pub(crate) fn next_cursors(&mut self, cursor: &Cursor) -> Vec<(usize, Cursor)> {
         let next = |(number, sink): (usize, &mut SinkInfo)| {
             // A cursor contains the number of records since the previous one.
             let records = std::mem::take(&mut sink.uncommitted_records);
-            let next = || (number, Cursor { digest: sink.chain, records, ..cursor.clone() });
+            let next = || (number, Cursor { records, ..cursor.clone() });
             sink.is_to_commit(cursor.batch).then(next)
         };
         self.sinks.iter_mut().enumerate().filter_map(next).collect()
     }
 
-    /// Orders a commit. Its outcome goes to the driver's mailbox. `saving` is set if the changes of the batch are being saved.
+    /// Orders a commit. Its outcome goes to the driver's mailbox.
     pub(crate) fn commit(
         &self,
         incarnation: u64,
         batch: BatchTime,
         mut cursors: Vec<(usize, Cursor)>,
         positions: Vec<SourcePositions>,
-        saving: Option<Saving>,
+        (before, after): (Option<Feed>, Option<Feed>),
     ) {
         cursors.sort_by_key(|(sink, _)| self.rank(*sink));
-        self.committer.order(Order::Commit { incarnation, batch, cursors, positions: positions.into(), saving });
+        self.committer.order(Order::Commit { incarnation, batch, cursors, positions: positions.into(), before, after });
     }
 
     /// Returns what a checkpoint after the last computed batch stores about the sinks.
@@ -352,10 +322,9 @@ impl Outputs {
         let remembered = self.committer.remembered().into_iter().chain(std::iter::repeat(Vec::new()));
         let state = |(sink, remembered): (&SinkInfo, Vec<u8>)| SinkState {
             name: sink.name.to_string(),
-            digest: sink.chain,
+            written: sink.written,
             introduced: sink.introduced,
             absent: false,
-            may_differ: sink.may_differ,
             remembered,
         };
         self.sinks.iter().zip(remembered).map(state).collect()

@@ -13,7 +13,6 @@ use millpond_state::{Frozen, SnapshotStore, StateStore};
 use super::accumulator_totals::Totals;
 use super::checkpoint_writer::{CheckpointWriter, Write, WriteJob};
 use super::mailbox::{Mailbox, Message};
-use super::orders::Saving;
 use super::questions::Reading;
 use super::workers::{BatchRunner, Compute, Computed, Job};
 use crate::engine::base::actor::{Runtime, Worker};
@@ -28,9 +27,6 @@ use millpond_connector::time::BatchTime;
 /// Approximate maximum ratio of decoded state to file size, for small and well compressed values.
 const DECODED_TO_STORED: u64 = 16;
 
-/// Maximum time that a commit waits until the changes of the batch are saved, however long the batch took.
-const SAVE_LIMIT: Duration = Duration::from_secs(1);
-
 pub(crate) struct ProgramState {
     pub(crate) directory: Directory,
     operators: Vec<Arc<dyn AnyOperator>>,
@@ -39,8 +35,6 @@ pub(crate) struct ProgramState {
     store: Option<StateStore>,
     /// Size of the newest checkpoint's files.
     stored_bytes: u64,
-    /// Dropped when the changes to be frozen next are saved.
-    pub(crate) saving: Option<Sender<()>>,
     /// Batch of the newest checkpoint that this process has started to write.
     checkpoint_begun: Option<BatchTime>,
     /// Shows committed batches to readers, if an operator is served.
@@ -93,8 +87,6 @@ impl ProgramState {
             totals: Totals::new(parts.accumulators.clone().into(), &manifest.accumulators),
             store: None,
             stored_bytes: 0,
-
-            saving: None,
             checkpoint_begun: None,
             viewer,
             shown: None,
@@ -112,8 +104,11 @@ impl ProgramState {
         self.open_store(batch).and_then(|()| self.open_operators(renamed))
     }
 
-    /// The first half of [`open`](Self::open). Logged rows can be applied before the second.
+    /// The first half of [`open`](Self::open). Logged rows can be applied before the second. A follower has done it already.
     pub(crate) fn open_store(&mut self, batch: BatchTime) -> Result<()> {
+        if self.store.is_some() {
+            return Ok(());
+        }
         let (store, manifest, snapshot) = self.directory.open_state(&self.operators)?;
         self.stored_bytes = snapshot.manifest().bytes();
         if manifest.batch != batch {
@@ -213,24 +208,10 @@ impl ProgramState {
         Ok(())
     }
 
-    /// Prepares a commit to wait for the changes that are frozen next. It waits no longer than the batch was computed, because
-    /// a window may have changed ten times as much since the last freeze.
-    pub(crate) fn expect_save(&mut self, now: Instant) -> Saving {
-        let (saving, saved) = crossbeam_channel::bounded(0);
-        self.saving = Some(saving);
-        Saving { saved, limit: self.computing_for(now).min(SAVE_LIMIT) }
-    }
-
     /// Begins to save frozen changes, while their batch is still being committed.
     pub(crate) fn frozen(&mut self, frozen: Frozen, manifest: Manifest, threads: usize) {
         if let Some(store) = self.store.clone() {
-            self.writer.send(WriteJob::Save {
-                frozen,
-                store,
-                manifest: manifest.encode(),
-                threads,
-                saving: self.saving.take(),
-            });
+            self.writer.send(WriteJob::Save { frozen, store, manifest: manifest.encode(), threads });
         }
     }
 

@@ -24,7 +24,6 @@ use crate::stream::{BatchOutputs, BatchRun, GraphParts, Input, JoinedKeys, NextD
 use millpond_connector::clock::Clock;
 use millpond_connector::error::{Error, Result};
 use millpond_connector::guard::{self, Place};
-use millpond_connector::sink::Digest;
 use millpond_connector::time::BatchTime;
 
 /// Interval between two looks at the sizes of the state.
@@ -86,7 +85,8 @@ pub(crate) struct ListenerClock {
 pub(crate) enum Computed {
     Batch {
         batch: BatchTime,
-        digests: Vec<Digest>,
+        /// Number of records for each sink.
+        sent: Vec<u64>,
         /// Amounts added by the batch, per accumulator.
         added: Vec<i64>,
         over_limit: bool,
@@ -267,7 +267,7 @@ impl BatchRunner {
         match outcome {
             Ok(()) => Computed::Batch {
                 batch: times.last,
-                digests: outputs.targets.iter().map(|target| target.digest()).collect(),
+                sent: outputs.targets.iter().map(|target| target.sent()).collect(),
                 added: self.accumulators.iter().map(Accumulator::added).collect(),
                 over_limit: store.over_limit(),
                 unread: store.take_unread_time(),

@@ -7,7 +7,6 @@ use std::time::Duration;
 use millpond_state::SnapshotStore;
 
 use super::directory::Directory;
-use crate::answers::Answers;
 use crate::engine::base::actor::Runtime;
 use crate::engine::base::manifest::Manifest;
 use crate::engine::base::names::{Absent, Names};
@@ -17,7 +16,6 @@ use crate::engine::base::rules::{self, Stored};
 use crate::engine::base::settings::Settings;
 use crate::engine::legacy::heritage::Traces;
 use crate::stream::{Fingerprint, GraphParts};
-use millpond_connector::controls;
 use millpond_connector::error::{Error, ErrorKind, Result};
 use millpond_connector::log::{BatchLog, BatchPlan, LogEntry, WholePlan};
 use millpond_connector::remedy::ON_THE_BUILDER;
@@ -82,7 +80,9 @@ impl Journal {
         log.recover(&mut |at, entry| state.read(at, entry, manifest.batch, manifest.log))?;
         state.check_end()?;
         fail::fail_point!("recovery-log-read");
-        if manifest.parser.is_none() || manifest.has_older_rows.is_none() {
+        // Other machines must get the translated manifest before the first result.
+        let is_translated = manifest.parser.is_none() || manifest.has_older_rows.is_none();
+        if is_translated {
             let stored = millpond_state::Manifest::decode(&directory.snapshots.manifest(manifest.batch.as_ms())?)?;
             state.traces.then(task_traces).settle(&mut manifest, &stored.operators);
         }
@@ -119,7 +119,7 @@ impl Journal {
             runs: manifest.runs.iter().copied().chain(runs).collect(),
             fingerprint: parts.fingerprint.clone(),
             absent,
-            was_renamed,
+            was_renamed: was_renamed || is_translated,
             directory,
             manifest,
         };
@@ -220,24 +220,17 @@ impl Journal {
         Ok(true)
     }
 
-    /// Logs the answers of a plan, in place of earlier ones.
-    pub(crate) fn log_answers(&mut self, batch: BatchTime, answers: &Answers) -> Result<()> {
-        let entries = if controls::broken("break-answers-not-logged") { Vec::new() } else { answers.entries(batch) };
+    /// Logs the seal of a result, and returns its position if it has waited for the sync. See [`append`](Self::append) for a full disk.
+    pub(crate) fn log_seal(
+        &self,
+        seal: LogEntry,
+        runtime: &Runtime,
+        limit: Option<Duration>,
+        waits: &dyn Fn(&Error),
+    ) -> Result<Option<BlockId>> {
         match self.awaits_syncs() {
-            true => append_all(&*self.log, entries)?,
-            false => entries.into_iter().try_for_each(|entry| self.write(entry).map(drop))?,
-        }
-        self.plans.set_answers(batch, answers.clone());
-        Ok(())
-    }
-
-    /// Takes the answers that were committed with a plan. This log may have lost them, or have those of an earlier attempt.
-    pub(crate) fn adopt_answers(&mut self, plan: &BatchPlan, answers: &Answers) -> Result<()> {
-        let is_needed = self.plans.get(plan.last).is_some_and(|own| own.chain == plan.chain);
-        if is_needed && self.plans.answers(plan.last) != *answers {
-            self.log_answers(plan.last, answers)
-        } else {
-            Ok(())
+            true => when_there_is_room(runtime, limit, waits, || self.log.append(&seal)).map(Some),
+            false => self.write(seal).map(|_| None),
         }
     }
 
@@ -379,7 +372,7 @@ pub(crate) fn append_all(log: &dyn BatchLog, mut entries: Vec<LogEntry>) -> Resu
 
 /// Waits for space on a full disk, up to a limit. Nothing is lost, and appends work again once there is space
 /// (H20). Without a limit, the state machine takes over the wait after a second.
-pub(crate) fn when_there_is_room<T>(
+fn when_there_is_room<T>(
     runtime: &Runtime,
     limit: Option<Duration>,
     waits: &dyn Fn(&Error),

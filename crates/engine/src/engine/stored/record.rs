@@ -1,20 +1,25 @@
 //! The records of the task log (docs/formats.md, "In a cluster").
 
+use std::cell::Cell;
 use std::collections::BTreeMap;
+use std::ops::Range;
 
 use super::names::batch_of;
-use crate::answers::{Answers, Pieces};
+use crate::answers::Answers;
 use crate::engine::legacy;
+use crate::engine::legacy::answers::Pieces;
 use millpond_connector::bytes::{Reader, Writer};
 use millpond_connector::cluster::{Task, TaskLog};
-use millpond_connector::error::{Error, Result};
+use millpond_connector::error::{Error, ErrorKind, Result};
 use millpond_connector::log::{BatchPlan, LogEntry};
 use millpond_connector::sink::Records;
 use millpond_connector::time::BatchTime;
 
 const VERSION: u32 = 5;
-/// The version of a record that is only a piece of the answers for the next plan.
-const PIECE_VERSION: u32 = 4;
+/// The version of a record that is only an entry of the result of the next plan.
+const RESULT_VERSION: u32 = 6;
+/// A search from the end reads this many positions first, and this many times more in each further round.
+const WINDOW: u64 = 16;
 
 /// What a process tells its successors. Each record contains everything but the plans, so the newest one is enough.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -27,26 +32,32 @@ pub(crate) struct TaskRecord {
     /// A batch that all sinks had committed before. Those on other servers commit after the record (CL18). In the last record of a
     /// graceful stop it is the last batch, if the sinks have left nothing for later.
     pub(crate) committed: BatchTime,
-    /// Of the program and its output up to the plan; 0 if unknown.
-    pub(crate) digest: u64,
     /// The uploaded checkpoints, oldest first. None if the state has not been uploaded yet.
     pub(crate) checkpoints: Vec<String>,
     /// The application that continues this one, which has ended for good.
     pub(crate) successor: Option<String>,
     /// The plan of the batch that the record was committed with. A process that takes over writes a record without one.
     pub(crate) plan: Option<BatchPlan>,
-    /// Of that plan.
-    pub(crate) answers: Answers,
+}
+
+/// Appends an entry of a result to the output for the task log. The record of its plan must follow the last one.
+pub(crate) fn push_result(records: &mut Records, task_id: &str, entry: &[u8]) {
+    records.push(Some(task_id.as_bytes()), Some(&[&RESULT_VERSION.to_le_bytes(), entry].concat()));
+}
+
+/// Returns the entry of a result, if a record of the task log is one.
+pub(crate) fn as_result(record: &[u8]) -> Option<&[u8]> {
+    record.strip_prefix(&RESULT_VERSION.to_le_bytes())
+}
+
+/// Returns a piece of answers, if a record of the task log is one.
+pub(crate) fn as_answers(record: &[u8]) -> Option<&[u8]> {
+    record.strip_prefix(&legacy::answers::RECORD_VERSION.to_le_bytes())
 }
 
 impl TaskRecord {
     /// Appends the record to the output for the task log. Its key is the id of the task.
     pub(crate) fn push_to(&self, records: &mut Records, task_id: &str) {
-        for piece in
-            self.plan.iter().filter(|_| !self.answers.0.is_empty()).flat_map(|plan| self.answers.pieces(plan.last))
-        {
-            records.push(Some(task_id.as_bytes()), Some(&[&PIECE_VERSION.to_le_bytes(), &piece[..]].concat()));
-        }
         records.push(Some(task_id.as_bytes()), Some(&self.encode()));
     }
 
@@ -64,7 +75,6 @@ impl TaskRecord {
         out.fixed(&self.run);
         out.u64(self.epoch);
         out.u64(self.committed.as_ms());
-        out.u64(self.digest);
         out.list(&self.checkpoints, |out, name| out.text(name));
         out.list(self.successor.as_slice(), |out, successor| out.text(successor));
         if let Some(plan) = self.plan.clone().map(LogEntry::Plan) {
@@ -82,11 +92,9 @@ impl TaskRecord {
                 run: bytes.fixed()?,
                 epoch: bytes.u64()?,
                 committed: BatchTime::from_ms(bytes.u64()?),
-                digest: bytes.u64()?,
                 checkpoints: bytes.list(Reader::text)?,
                 successor: bytes.optional(Reader::text)?,
                 plan: bytes.rest().split_first().map_or(Ok(None), |(kind, plan)| decode_plan(*kind, plan))?,
-                answers: Answers::default(),
             }),
             version @ 1..=3 => legacy::task_record::read(version, &mut bytes),
             version => Err(bytes.unknown("version", version)),
@@ -102,39 +110,21 @@ pub(crate) fn decode_plan(kind: u8, bytes: &[u8]) -> Result<Option<BatchPlan>> {
     }
 }
 
-/// Reads a task log, and gives each record the answers that precede it.
-#[derive(Debug, Default)]
-pub(crate) struct RecordReader {
-    pieces: Pieces,
-    answers: Answers,
-}
-
-impl RecordReader {
-    /// Returns `None` for a piece.
-    pub(crate) fn read(&mut self, bytes: &[u8]) -> Result<Option<TaskRecord>> {
-        let Some(piece) = bytes.strip_prefix(&PIECE_VERSION.to_le_bytes()) else {
-            return Ok(Some(TaskRecord { answers: std::mem::take(&mut self.answers), ..TaskRecord::decode(bytes)? }));
-        };
-        self.answers = self.pieces.add(piece)?.unwrap_or_default().1;
-        Ok(None)
-    }
-}
-
-/// What the task log contains.
+/// What the task log contains, or its last part. It keeps no results, only their positions.
 #[derive(Debug, Default)]
 pub(crate) struct TaskHistory {
     /// The newest record, without its plan.
     pub(crate) newest: Option<TaskRecord>,
     /// All runs that have written to it, oldest first.
     pub(crate) runs: Vec<[u8; 16]>,
-    /// The plans with the positions of their records, oldest first.
+    /// The plans, oldest first, each with the position at which its result or its record begins.
     pub(crate) plans: Vec<(u64, BatchPlan)>,
     /// The run that has recorded the newest plan.
     pub(crate) planned_by: Option<[u8; 16]>,
     /// Of the plans that have any.
     pub(crate) answers: BTreeMap<BatchTime, Answers>,
-    reader: RecordReader,
-    /// The position at which the next record has begun, if answers precede it.
+    pieces: Pieces,
+    /// The position at which the next record has begun, if a result or answers precede it.
     begun: Option<u64>,
 }
 
@@ -152,10 +142,63 @@ impl TaskHistory {
         Ok(history)
     }
 
+    /// Reads from the end, until `is_enough` says so. `is_final` waits until all open transactions are decided.
+    pub(crate) fn read_back(
+        log: &dyn TaskLog,
+        is_final: bool,
+        is_enough: impl Fn(&TaskHistory) -> bool,
+    ) -> Result<TaskHistory> {
+        let mut window = WINDOW;
+        loop {
+            let (mut history, is_whole) = (TaskHistory::default(), Cell::new(true));
+            let first = |all: Range<u64>| {
+                is_whole.set(all.end.saturating_sub(window) <= all.start);
+                all.end.saturating_sub(window)
+            };
+            log.read_part(is_final, &first, &mut |position, record| history.add(position, record))?;
+            if is_whole.get() || is_enough(&history) {
+                return Ok(history);
+            }
+            window = window.saturating_mul(WINDOW);
+        }
+    }
+
+    /// Reads only as much as [`newest`](Self::newest) needs.
+    pub(crate) fn read_newest(log: &dyn TaskLog) -> Result<TaskHistory> {
+        TaskHistory::read_back(log, false, |history| history.newest.is_some())
+    }
+
+    /// Reads what follows the newest uploaded checkpoint. Of an earlier release, it reads all, for the traces of its plans.
+    pub(crate) fn read_recent(log: &dyn TaskLog) -> Result<TaskHistory> {
+        TaskHistory::read_back(log, false, |history| {
+            let uploaded = history.newest_checkpoint().and_then(|name| batch_of(&name));
+            history.plans.first().is_some_and(|(_, plan)| Some(plan.last) <= uploaded && plan.earlier.is_none())
+        })
+    }
+
+    /// Returns the position of the first plan after a batch, and reads no further.
+    pub(crate) fn position_after(log: &dyn TaskLog, batch: BatchTime) -> Result<Option<u64>> {
+        let mut history = TaskHistory::default();
+        let found =
+            |history: &TaskHistory| history.plans.last().filter(|(_, plan)| plan.last > batch).map(|(at, _)| *at);
+        let outcome = log.read(&mut |position, record| {
+            history.add(position, record)?;
+            found(&history).map_or(Ok(()), |_| Err(Error::new(ErrorKind::Stopped, "the plan is found")))
+        });
+        found(&history).map_or(outcome.map(|()| None), |position| Ok(Some(position)))
+    }
+
     /// Adds the next record.
     pub(crate) fn add(&mut self, position: u64, record: &[u8]) -> Result<()> {
         let position = *self.begun.get_or_insert(position);
-        let Some(mut record) = self.reader.read(record)? else { return Ok(()) };
+        if let Some(piece) = as_answers(record) {
+            self.answers.extend(self.pieces.add(piece)?);
+            return Ok(());
+        }
+        if as_result(record).is_some() {
+            return Ok(());
+        }
+        let mut record = TaskRecord::decode(record)?;
         self.begun = None;
         if self.newest.as_ref().is_some_and(|newest| newest.deployment != record.deployment) {
             // Another deployment has begun anew: nothing of the earlier one counts.
@@ -165,9 +208,6 @@ impl TaskHistory {
             self.runs.push(record.run);
         }
         if let Some(plan) = record.plan.take() {
-            if !record.answers.0.is_empty() {
-                self.answers.insert(plan.last, std::mem::take(&mut record.answers));
-            }
             self.plans.push((position, plan));
             self.planned_by = Some(record.run);
         }
@@ -233,7 +273,7 @@ mod tests {
     #[test]
     fn a_record_comes_back_as_written_and_cut_or_newer_ones_are_errors() {
         let sealed = TaskRecord { successor: Some("more".into()), ..record(None) };
-        for record in [record(None), sealed, TaskRecord { epoch: 3, digest: 4, ..record(Some(7)) }] {
+        for record in [record(None), sealed, TaskRecord { epoch: 3, ..record(Some(7)) }] {
             assert_eq!(TaskRecord::decode(&record.encode()).ok(), Some(record));
         }
         let whole = record(None).encode();
@@ -258,6 +298,18 @@ mod tests {
         assert_eq!(history.newest, Some(record(None)));
         history.add(8, &TaskRecord { deployment: [9; 16], ..record(None) }.encode()).expect("a record");
         assert_eq!((history.runs.len(), history.end()), (1, None));
+    }
+
+    #[test]
+    fn a_plan_begins_with_its_result_whose_entries_have_version_6() {
+        let (mut history, mut records) = (TaskHistory::default(), Records::new());
+        record(Some(7)).push_to(&mut records, "task");
+        ["piece", "seal"].iter().for_each(|entry| push_result(&mut records, "task", entry.as_bytes()));
+        record(Some(8)).push_to(&mut records, "task");
+        let stored = Vec::from_iter(records.iter().filter_map(|record| record.value()));
+        assert_eq!(stored[1], b"\x06\0\0\0piece");
+        (5..).zip(stored).for_each(|(position, record)| history.add(position, record).expect("a record"));
+        assert_eq!(Vec::from_iter(history.plans.iter().map(|(position, _)| *position)), [5, 6]);
     }
 
     #[test]

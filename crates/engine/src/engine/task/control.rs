@@ -19,7 +19,7 @@ pub(crate) enum Goal {
     /// Take it over, and run it.
     #[default]
     Own,
-    /// Stop gracefully, so that the next owner has nothing to compute again.
+    /// Stop gracefully, so that the next owner has no result to apply.
     HandOver,
     /// Stop at once.
     Drop,

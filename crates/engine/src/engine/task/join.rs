@@ -105,7 +105,7 @@ impl Joining<'_> {
     pub(crate) fn bring_up_to_date(self, path: &Path) -> Result<TaskHistory> {
         let (storage, log) = (self.storage, self.log_in(path));
         delete(&path.join(TRANSFER))?;
-        let mut history = TaskHistory::read(&*storage.log)?;
+        let mut history = TaskHistory::read_recent(&*storage.log)?;
         history.check_not_continued(&storage.task)?;
         let is_current = |history| {
             if self.control.goal() < Goal::Own {
@@ -141,7 +141,14 @@ impl Joining<'_> {
         let stored = loop {
             let fetched = fetching.fetch(&name, need());
             fetches += 1;
-            history = TaskHistory::read(&*storage.log)?;
+            let is_enough = |history: &TaskHistory| {
+                history
+                    .plans
+                    .first()
+                    .is_some_and(|(_, plan)| Some(plan.last) <= batch_of(&name) && plan.earlier.is_none())
+            };
+            // A fall-back needs older plans.
+            history = TaskHistory::read_back(&*storage.log, false, |history| fetched.is_ok() && is_enough(history))?;
             let newest = newest_checkpoint(&history)?;
             if newest == name {
                 break fetched.or_else(|error| fetching.fall_back(&history, need(), error))?;
@@ -158,7 +165,7 @@ impl Joining<'_> {
         Ok(history)
     }
 
-    /// Returns whether another version has committed the newest batch, so that this one may be unable to compute it again.
+    /// Returns whether another version has committed the newest batch. Its result may not fit an older checkpoint.
     fn changes_version(self, history: &TaskHistory) -> bool {
         history.planned_by.is_some_and(|run| self.control.is_other_version(run))
     }
@@ -167,7 +174,7 @@ impl Joining<'_> {
     pub(crate) fn check_replaceable(self, path: &Path) -> Result<()> {
         let storage = self.storage;
         let _lock = Directory::lock(path)?;
-        let newest = TaskHistory::read(&*storage.log)?.newest.ok_or_else(|| is_gone(storage))?;
+        let newest = TaskHistory::read_newest(&*storage.log)?.newest.ok_or_else(|| is_gone(storage))?;
         Local::read_own(path, &self.log_in(path), storage, &newest).map(drop)
     }
 
@@ -181,7 +188,7 @@ impl Joining<'_> {
         if path.join(RESTORING).exists() || path.join(CACHE).exists() {
             return Ok(false);
         }
-        let history = TaskHistory::read(&*self.storage.log)?;
+        let history = TaskHistory::read_back(&*self.storage.log, false, |history| history.end().is_some())?;
         let uploaded =
             history.newest.iter().flat_map(|newest| &newest.checkpoints).filter_map(|name| batch_of(name)).max();
         if uploaded.is_some() && history.end().is_none_or(|(planned, _)| uploaded >= Some(planned)) {
@@ -278,7 +285,7 @@ impl Fetching<'_> {
         Ok(stored)
     }
 
-    /// Makes checkpoint and log from what was fetched.
+    /// Makes checkpoint and log from what was fetched. The results follow when the task is followed or claimed.
     fn make_again(&self, stored: &Stored, history: &TaskHistory, log: &LocalBatchLog) -> Result<()> {
         let manifest = Manifest::decode(&stored.manifest.meta)?;
         let snapshot = manifest.batch;
@@ -290,10 +297,8 @@ impl Fetching<'_> {
         stored.install(&self.snapshots, meta)?;
         delete(&self.path.join("log"))?;
         let runs = history.runs.iter().copied().map(LogEntry::Run);
-        let answers =
-            history.answers.iter().filter(|(batch, _)| **batch > snapshot).flat_map(|(batch, all)| all.entries(*batch));
         log.recover(&mut |_, _| Ok(()))?;
-        append_all(log, runs.chain(plans.into_iter().cloned().map(LogEntry::Plan)).chain(answers).collect())?;
+        append_all(log, runs.chain(plans.into_iter().cloned().map(LogEntry::Plan)).collect())?;
         log.close()?;
         tracing::debug!(%snapshot, planned = ?history.end().map(|(batch, _)| batch), "state fetched");
         Ok(())

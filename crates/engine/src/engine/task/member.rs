@@ -13,12 +13,12 @@ use super::tail;
 use super::throttle::Throttle;
 use super::uploader::{Job, Log, Speed, Uploader};
 use crate::engine::base::actor::{Runtime, Worker};
-use crate::engine::base::plans::Plans;
 use crate::engine::parts::mailbox::Reporter;
+use crate::engine::parts::orders::Feed;
 use crate::engine::parts::outputs::Outputs;
 use crate::engine::stored::directory::Directory;
 use crate::engine::stored::journal::Journal;
-use crate::engine::stored::record::TaskRecord;
+use crate::engine::stored::record::{TaskRecord, push_result};
 use crate::stream::{Epoch, GraphParts};
 use millpond_connector::cluster::TaskStorage;
 use millpond_connector::controls;
@@ -26,6 +26,9 @@ use millpond_connector::error::{Error, ErrorKind, Result};
 use millpond_connector::sink::{Cursor, Records};
 use millpond_connector::time::BatchTime;
 use millpond_wal::durable::delete;
+
+/// The sink for records gets results in parts of about this size.
+const WRITTEN_BYTES: usize = 1 << 20;
 
 pub(crate) struct Member {
     pub(crate) role: Role,
@@ -36,8 +39,6 @@ pub(crate) struct Member {
     pub(super) uploader: Worker<Job>,
     /// Dropping it ends the thread that reads the task log.
     pub(super) reading: Option<Arc<()>>,
-    /// The start skips batches of another version, which a machine with the uploaded checkpoint would have to compute again.
-    pub(crate) skips_other_version: bool,
     speed: Arc<Speed>,
     directory: PathBuf,
     deployment: [u8; 16],
@@ -45,11 +46,8 @@ pub(crate) struct Member {
     /// The runs of this directory.
     pub(super) runs: Vec<[u8; 16]>,
     pub(super) epoch: Epoch,
-    /// The hash of the fingerprint. The digest in a record is that of the output, xor this.
-    pub(crate) program: u64,
     /// An output has effects that depend on the bounds of uncommitted batches.
     has_effects: bool,
-    pub(super) reads_shuffles: bool,
 }
 
 impl Member {
@@ -62,8 +60,6 @@ impl Member {
         reporter: Reporter,
     ) -> Result<Member> {
         let Joining { storage, settings, control, runtime } = joining;
-        let described: String =
-            journal.fingerprint.0.iter().flat_map(|(name, what)| [name, "\n", what, "\n"]).collect();
         let is_marked = |name: &str| directory.path().join(name).exists();
         let speed = Arc::new(Speed { throttle, ..Speed::default() });
         Ok(Member {
@@ -83,22 +79,19 @@ impl Member {
             )?,
             speed,
             reading: None,
-            skips_other_version: false,
             directory: directory.path().to_owned(),
             deployment: journal.manifest.deployment,
             run: journal.run,
             runs: journal.runs.clone(),
             epoch: parts.epoch.clone(),
-            program: xxhash_rust::xxh3::xxh3_64(described.as_bytes()),
             has_effects: parts.with_effects.is_some(),
-            reads_shuffles: !parts.inboxes.is_empty(),
         })
     }
 
     /// Passes an event to the role, and executes its commands.
     pub(crate) fn handle(&mut self, event: Event) -> Result<()> {
         match event {
-            Event::Computed { .. } => self.probation.passed(),
+            Event::Computed => self.probation.passed(),
             Event::Committed(batch) => self.probation.committed(batch),
             Event::Recovered(_) => self.probation.interrupted(),
             _ => {}
@@ -121,10 +114,12 @@ impl Member {
         Ok(())
     }
 
-    /// Begins to follow the owner, from the checkpoint at `snapshot`.
-    pub(crate) fn follow(&mut self, snapshot: BatchTime, reporter: Reporter) -> Result<()> {
+    /// Begins to follow the owner, from the checkpoint of the journal.
+    pub(crate) fn follow(&mut self, journal: &Journal, reporter: Reporter) -> Result<()> {
         let name = format!("{}-plans", self.storage.task.id());
-        self.reading = Some(tail::read(self.storage.log.tail()?, name, &self.runtime, reporter)?);
+        let snapshot = journal.manifest.batch;
+        let joiner = tail::Joiner::new(journal.log.clone(), snapshot);
+        self.reading = Some(tail::read(self.storage.log.tail()?, joiner, name, &self.runtime, reporter)?);
         self.handle(Event::Follow { snapshot, now: self.runtime.now() })
     }
 
@@ -133,25 +128,35 @@ impl Member {
         self.record().alone(&self.storage.task.id())
     }
 
-    /// Returns the records to commit with a batch: one for each plan up to it that has none yet. `committed` is C, and
-    /// `output` the digest of all output up to the batch.
-    pub(crate) fn records(&self, batch: BatchTime, plans: &Plans, committed: BatchTime, output: u64) -> Records {
-        let mut records = Records::new();
-        for plan in plans.iter().filter(|plan| self.role.lacks_record(plan.last) && plan.last <= batch) {
-            let digest = if plan.last == batch { self.program ^ output } else { 0 };
-            let answers = if controls::broken("break-answers-not-logged") {
-                Default::default()
-            } else {
-                plans.answers(plan.last)
-            };
-            let record = TaskRecord { committed, digest, answers, plan: Some(plan.clone()), ..self.record() };
-            record.push_to(&mut records, &self.storage.task.id());
-        }
-        records
+    /// Returns what the sink with this number has to commit with a batch: the result and a record of each plan up to it that has none
+    /// yet. `committed` is C.
+    pub(crate) fn records(&self, sink: usize, batch: BatchTime, journal: &Journal, committed: BatchTime) -> Feed {
+        let plans =
+            journal.plans.after(committed).filter(|plan| self.role.lacks_record(plan.last) && plan.last <= batch);
+        let recorded = Vec::from_iter(plans.map(|plan| {
+            let record = TaskRecord { committed, plan: Some(plan.clone()), ..self.record() };
+            (journal.plans.result(plan.last).filter(|_| !controls::broken("break-result-not-logged")).cloned(), record)
+        }));
+        let (log, id) = (journal.log.clone(), self.storage.task.id());
+        Box::new(move |write| {
+            let mut records = Records::new();
+            for (result, record) in recorded {
+                let add = |entry: &[u8]| {
+                    if records.bytes() >= WRITTEN_BYTES {
+                        write(sink, batch, std::mem::take(&mut records))?;
+                    }
+                    push_result(&mut records, &id, entry);
+                    Ok(())
+                };
+                result.map_or(Ok(()), |result| result.for_each_entry(&*log, add))?;
+                record.push_to(&mut records, &id);
+            }
+            write(sink, batch, records)
+        })
     }
 
     /// Uploads the checkpoint of the last committed batch within `limit`, and names it in a last record, so that the next owner has no
-    /// batch to compute again.
+    /// result to apply.
     pub(crate) fn leave(&mut self, outputs: &Outputs, batch: BatchTime, limit: Duration) -> Result<()> {
         let Some(cursor) = self.role.leave(batch) else { return Ok(()) };
         let Err(error) = self.name_last_checkpoint(outputs, cursor, limit) else { return Ok(()) };
@@ -190,9 +195,9 @@ impl Member {
     }
 }
 
-/// The error of a stop that leaves batches for the next owner to compute again.
+/// The error of a stop that leaves results for the next owner to apply.
 pub(crate) fn no_last_checkpoint() -> Error {
-    let what = "the last checkpoint was not uploaded. Nothing is lost, but another machine can continue only with this version of \
-                the program. Before you change the program, start this version again and stop it gracefully";
+    let what = "the last checkpoint was not uploaded. Nothing is lost, because the next start continues from the log. Before you rescale, \
+                or change the steps around a shuffle, start this version again and stop it gracefully";
     Error::new(ErrorKind::Retry, what)
 }

@@ -10,22 +10,26 @@ use super::join::is_gone;
 use super::member::Member;
 use super::role::Event;
 use super::uploader::Job;
+use crate::engine::base::results::Copier;
 use crate::engine::base::settings::Settings;
 use crate::engine::parts::outputs::Outputs;
 use crate::engine::stored::checkpoints::KEPT;
 use crate::engine::stored::journal::Journal;
-use crate::engine::stored::names::batch_of;
-use crate::engine::stored::record::{TaskHistory, TaskRecord};
+use crate::engine::stored::record::{TaskHistory, TaskRecord, as_result};
 use crate::engine::stored::refusals::SINK;
 use millpond_connector::controls;
 use millpond_connector::error::{Error, ErrorKind, Result};
+use millpond_connector::log::BatchPlan;
 use millpond_connector::sink::{Cursor, SinkStart};
+use millpond_connector::time::BatchTime;
 
 /// Pause between two reads of the task log while a successor may appear.
 const CLAIM_STEP: Duration = Duration::from_millis(200);
+/// How much of the small results stays in memory at a takeover, instead of waiting for a sync each.
+const KEPT_RESULT_BYTES: usize = 32 << 20;
 
 impl Member {
-    /// Becomes the owner, and returns the final cursors of all sinks. A copy gets the plans that it lacks.
+    /// Becomes the owner, and returns the final cursors of all sinks. The journal gets the committed plans and results that it lacks.
     pub(crate) fn claim(
         &mut self,
         outputs: &Outputs,
@@ -34,23 +38,21 @@ impl Member {
         starts: &[SinkStart],
         wall_ms: u64,
     ) -> Result<Vec<Option<Cursor>>> {
-        self.reading = None;
+        // A follower has what it has read. Any other log may have lost a result, or have that of an earlier attempt.
+        let known = if self.reading.take().is_some() { journal.planned() } else { journal.manifest.batch };
         if self.control.goal() != Goal::Own {
             return Err(Error::new(ErrorKind::Stopped, "stopped while recovering"));
         }
         let own = outputs.cursors_of(true, starts, |sink| outputs.is_for_records(sink))?;
         let own = outputs.without_taken_over(own, &journal.manifest, settings);
-        let history = TaskHistory::read_final(&*self.storage.log)?;
+        let is_enough = |history: &TaskHistory| history.plans.first().is_some_and(|(_, plan)| plan.last <= known);
+        let history = TaskHistory::read_back(&*self.storage.log, true, is_enough)?;
         history.check_not_continued(&self.storage.task)?;
         let mut checkpoints = match self.role.is_copy() {
             true => self.complete_copy(&history, journal, settings)?,
             false => self.check_newest(&history).map(|()| self.role.checkpoints().to_vec())?,
         };
-        for (_, plan) in &history.plans {
-            journal.adopt_answers(plan, &history.answers.get(&plan.last).cloned().unwrap_or_default())?;
-        }
-        self.skips_other_version = history.planned_by.is_some_and(|run| self.control.is_other_version(run))
-            && checkpoints.last().and_then(|name| batch_of(name)).is_some_and(|batch| batch < journal.manifest.batch);
+        self.adopt_results(&history, journal, known)?;
         self.runs.clone_from(&journal.runs);
         // The time keeps epochs rising even if the task log is lost.
         self.epoch.set(history.newest.map_or(1, |newest| newest.epoch + 1).max(wall_ms));
@@ -73,23 +75,29 @@ impl Member {
         Ok(own.into_iter().zip(others).map(|(own, other)| own.or(other)).collect())
     }
 
+    /// Takes the committed results after `known` from the task log.
+    fn adopt_results(&self, history: &TaskHistory, journal: &mut Journal, known: BatchTime) -> Result<()> {
+        let is_own = |plan: &BatchPlan| journal.plans.get(plan.last).is_some_and(|own| own.chain == plan.chain);
+        let Some((from, first)) = history.plans.iter().find(|(_, plan)| plan.last > known && is_own(plan)) else {
+            return Ok(());
+        };
+        for (_, plan) in history.plans.iter().filter(|(_, plan)| plan.last >= first.last && plan.earlier.is_some()) {
+            journal.plans.set_answers(plan.last, history.answers.get(&plan.last).cloned().unwrap_or_default());
+        }
+        journal.plans.void_results(first.last);
+        let mut copier = Copier::new(journal.log.clone(), known, KEPT_RESULT_BYTES);
+        self.storage.log.read_part(true, &|_| *from, &mut |position, record| {
+            let Some(entry) = as_result(record).filter(|_| position >= *from) else { return Ok(()) };
+            copier.add(entry)?.into_iter().for_each(|(batch, sealed)| journal.plans.set_result(batch, sealed));
+            Ok(())
+        })
+    }
+
     /// Adds what the last owner has committed since the directory was fetched. Returns its checkpoints.
     fn complete_copy(&self, history: &TaskHistory, journal: &mut Journal, settings: &Settings) -> Result<Vec<String>> {
         let newest = history.newest.as_ref().filter(|newest| newest.deployment == journal.manifest.deployment);
         let newest = newest.ok_or_else(|| is_gone(&self.storage))?;
         let mut is_outdated = newest.checkpoints.last() != self.role.checkpoints().last();
-        // The plans may be complete all the same, because they run ahead of the uploads (CL8).
-        let oldest_kept = newest.checkpoints.iter().rev().take(KEPT).filter_map(|name| batch_of(name)).min();
-        if self.reads_shuffles
-            && oldest_kept > Some(journal.manifest.batch)
-            && !controls::broken("break-old-copy-taken")
-        {
-            let what = format!(
-                "the copy of {} is too old: its last owner may have deleted shuffled records that it needs. It has to be fetched again",
-                self.storage.task
-            );
-            return Err(Error::new(ErrorKind::Retry, what));
-        }
         history.runs.iter().try_for_each(|run| journal.add_run(*run))?;
         for (_, plan) in &history.plans {
             is_outdated |= journal.adopt(plan)?;
@@ -105,7 +113,7 @@ impl Member {
 
     /// Refuses to continue if another process has taken over (CL1).
     pub(crate) fn check_owner(&self) -> Result<()> {
-        self.check_newest(&TaskHistory::read_final(&*self.storage.log)?)
+        self.check_newest(&TaskHistory::read_back(&*self.storage.log, true, |history| history.newest.is_some())?)
     }
 
     /// Like [`check_owner`](Self::check_owner), again and again for `limit`.
@@ -114,7 +122,7 @@ impl Member {
     pub(super) fn await_successor(&self, limit: Duration) -> Result<()> {
         let deadline = self.runtime.now() + limit;
         loop {
-            self.check_newest(&TaskHistory::read(&*self.storage.log)?)?;
+            self.check_newest(&TaskHistory::read_newest(&*self.storage.log)?)?;
             if self.runtime.now() >= deadline {
                 return if controls::broken("break-own-transaction-awaited") { self.check_owner() } else { Ok(()) };
             }

@@ -6,50 +6,42 @@
 //! its own directory:    Returning ───────────────────────┘
 //! ```
 
-use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
 use super::control::Goal;
 use super::handover::Handover;
 use crate::engine::stored::checkpoints::KEPT;
 use crate::engine::stored::directory::{CHANGED, RESTORING};
+use millpond_connector::controls;
 use millpond_connector::error::{Error, ErrorKind};
 use millpond_connector::sink::Cursor;
 use millpond_connector::time::BatchTime;
 
-/// Maximum number of plans that a follower has left to compute when it counts as caught up.
-pub(crate) const CAUGHT_UP_PLANS: usize = 1;
-/// Time after which a follower gives up if it has not caught up once. An owner that works off a backlog is as fast as it is.
+/// Time after which a follower gives up if it has not caught up once.
 const BEHIND_LIMIT: Duration = Duration::from_secs(30);
 /// Time that a successor has from its fence to its first record, before this process fences again.
 pub(super) const CLAIM_LIMIT: Duration = Duration::from_secs(2);
 
 pub(crate) enum Event {
-    /// The copy begins to compute the plans after its checkpoint.
+    /// The copy begins to apply the results after its checkpoint.
     Follow {
         snapshot: BatchTime,
         now: Instant,
     },
     /// The owner has recorded a plan. All sinks have `committed`, and its next batch is due after `left`.
     Followed {
-        batch: BatchTime,
-        digest: Option<u64>,
         committed: BatchTime,
         left: Duration,
         now: Instant,
     },
     /// The task log is read up to the present.
     ReachedEnd,
-    /// A batch is computed. `digest` is of the program and all its output.
-    Computed {
-        batch: BatchTime,
-        digest: u64,
-    },
-    /// The driver has done a step, and has `behind` plans left to compute.
+    /// A batch is computed.
+    Computed,
+    /// The driver has done a step.
     Stepped {
         goal: Goal,
         has_other_owner: bool,
-        behind: usize,
         now: Instant,
     },
     /// This run has committed its first record, or the application joins the cluster and has no cursor yet.
@@ -122,11 +114,9 @@ enum Published {
 
 struct Follower {
     has_reached_end: bool,
-    caught_up_at: Instant,
+    began: Instant,
     /// The newest batch that all sinks are known to have.
     committed: BatchTime,
-    /// The owner's digests of the batches that are not computed yet.
-    digests: BTreeMap<BatchTime, u64>,
     handover: Handover,
 }
 
@@ -163,18 +153,18 @@ impl Role {
     pub(super) fn handle(&mut self, event: Event) -> Vec<Command> {
         let mut commands = Vec::new();
         match (&mut self.stage, event) {
-            (Stage::Copy, Event::Follow { snapshot: committed, now: caught_up_at }) => {
-                let (has_reached_end, digests, handover) = Default::default();
-                self.stage = Stage::Follower(Follower { has_reached_end, caught_up_at, committed, digests, handover });
+            (Stage::Copy, Event::Follow { snapshot: committed, now: began }) => {
+                let (has_reached_end, handover) = Default::default();
+                self.stage = Stage::Follower(Follower { has_reached_end, began, committed, handover });
             }
-            (Stage::Follower(follower), Event::Stepped { goal, has_other_owner, behind, now }) => {
+            (Stage::Follower(follower), Event::Stepped { goal, has_other_owner, now }) => {
                 if goal != Goal::Own || has_other_owner && follower.handover.waits(now, self.interval) {
-                    commands.push(follower.distance(behind, now));
+                    commands.push(follower.distance(now));
                 } else {
                     self.stage = Stage::Claiming;
                 }
             }
-            (Stage::Follower(follower), event) => commands.extend(follower.handle(event)),
+            (Stage::Follower(follower), event) => follower.handle(event),
             (Stage::Copy | Stage::Claiming | Stage::Returning, Event::Claimed { checkpoints, cursor }) => {
                 // Not synced: if it returns after a loss of power, the next start fetches what the directory has already.
                 commands.extend(self.is_copy().then_some(Command::Unmark(RESTORING)));
@@ -186,9 +176,12 @@ impl Role {
                 commands.push(Command::Mark(CHANGED));
             }
             (Stage::Owner(_), Event::Starting { is_new }) => {
-                // With the checkpoint of the earlier program, another machine would refuse to compute the next batch again (H12).
+                // The next result may not fit the checkpoint of the earlier program (H12).
                 let is_needed = self.published == Published::OfEarlierProgram || is_new && self.checkpoints.is_empty();
-                commands.extend(is_needed.then_some(Command::UploadNow));
+                commands.extend(
+                    (is_needed && (is_new || !controls::broken("break-commit-before-upload")))
+                        .then_some(Command::UploadNow),
+                );
             }
             (Stage::Owner(owner), Event::Committed(batch))
                 if owner.names_newest.is_some_and(|first| first <= batch) =>
@@ -254,36 +247,28 @@ impl Role {
 }
 
 impl Follower {
-    fn handle(&mut self, event: Event) -> Option<Command> {
+    fn handle(&mut self, event: Event) {
         match event {
             Event::ReachedEnd => self.has_reached_end = true,
-            Event::Followed { batch, digest, committed, left, now } => {
+            Event::Followed { committed, left, now } => {
                 self.handover.committed(now, left);
                 self.committed = self.committed.max(committed);
-                self.digests.extend(digest.map(|digest| (batch, digest)));
-            }
-            Event::Computed { batch, digest } if self.digests.remove(&batch).is_some_and(|owners| owners != digest) => {
-                let what = format!(
-                    "the output up to batch {batch} differs from that of the task's owner. Either the pipeline is not deterministic, \
-                     or the two processes run different programs under the same program_version"
-                );
-                return Some(Command::GiveUp(Error::new(ErrorKind::Program, what)));
             }
             _ => {}
         }
-        None
     }
 
-    fn distance(&mut self, behind: usize, now: Instant) -> Command {
-        if self.has_reached_end && behind <= CAUGHT_UP_PLANS {
-            self.caught_up_at = now;
+    fn distance(&self, now: Instant) -> Command {
+        if self.has_reached_end {
             return Command::Report(Goal::Follow);
         }
-        if now - self.caught_up_at <= BEHIND_LIMIT {
+        if now - self.began <= BEHIND_LIMIT {
             return Command::Report(Goal::StandBy);
         }
-        let what = format!("it has not caught up with the owner for {BEHIND_LIMIT:?}, and is {behind} batches behind");
-        Command::GiveUp(Error::new(ErrorKind::Stopped, what))
+        Command::GiveUp(Error::new(
+            ErrorKind::Stopped,
+            format!("it has not caught up with the owner in {BEHIND_LIMIT:?}"),
+        ))
     }
 }
 

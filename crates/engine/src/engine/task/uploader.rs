@@ -297,10 +297,8 @@ impl Uploader {
             Log::OfTask(log) => log,
             Log::InStore(log) => return log.delete_before(engine::Manifest::decode(meta)?.log),
         };
-        let history = TaskHistory::read(&**log)?;
-        let needed = history.plans.iter().find(|(_, plan)| plan.last > oldest);
-        if let Some((position, _)) = needed {
-            log.delete_before(*position)?;
+        if let Some(position) = TaskHistory::position_after(&**log, oldest)? {
+            log.delete_before(position)?;
         }
         for (shuffle, positions) in &shuffled {
             log.delete_shuffled(shuffle, positions)?;

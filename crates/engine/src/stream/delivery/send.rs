@@ -1,4 +1,4 @@
-//! Labels the records that a batch sends, and tells their readers where it ends. Neither is part of the digest.
+//! Labels the records that a batch sends, and tells their readers where it ends.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex, PoisonError};
@@ -63,9 +63,7 @@ impl Outbox {
         };
         let mut own = BatchOutputs { targets: outputs.targets.clone() };
         own.targets[sink] = OutputTarget::new(Some(Box::new(relabel)));
-        self.output.run(run, &own)?;
-        outputs.targets[sink].count(own.targets[sink].digest());
-        Ok(())
+        self.output.run(run, &own)
     }
 }
 

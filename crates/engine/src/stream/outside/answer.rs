@@ -186,8 +186,11 @@ impl<A: Value> Answers<A> {
         if given.len() < count && !run.env.legacy().is_committed {
             return Err(stray_answer(&self.name));
         }
-        let mut given =
-            HashMap::<_, _>::from_iter(if new().next().is_some() { self.log(run.env.batch, given)? } else { given });
+        let mut given = HashMap::<_, _>::from_iter(if new().next().is_some() {
+            self.as_given(run.env.batch, given)?
+        } else {
+            given
+        });
         let asked = |(id, until_ms): (String, Option<u64>)| {
             let kept = until_ms.map(|until_ms| (until_ms, given.remove(&id)));
             (id, kept)
@@ -195,13 +198,14 @@ impl<A: Value> Answers<A> {
         Ok(ids.into_iter().map(asked).collect())
     }
 
-    /// Logs the answers of a batch. Like output, committed ones stay as they are, even if the user accepts a replay that differs.
-    fn log(&self, time: BatchTime, given: Vec<(String, A)>) -> Result<Vec<(String, A)>> {
+    /// Returns the answers of a batch. A replay keeps those that were logged with its plan, even if it differs.
+    fn as_given(&self, time: BatchTime, given: Vec<(String, A)>) -> Result<Vec<(String, A)>> {
+        if !self.outside.occasion().is_fixed {
+            return Ok(given);
+        }
         let (section, logged) = (self.encode(&given)?, self.outside.recorded(Kind::Requests, &self.name, time).pop());
-        let is_fixed = self.outside.occasion().is_fixed;
         match logged {
             Some(logged) if logged == section => Ok(given),
-            _ if !is_fixed => self.outside.record(Kind::Requests, &self.name, time, section).map(|_| given),
             // The program had no answers then.
             None => Ok(given),
             Some(logged) => {

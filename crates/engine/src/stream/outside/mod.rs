@@ -49,8 +49,6 @@ pub(crate) struct Occasion {
     pub(crate) may_differ: bool,
     /// The parts that the program lacked when it committed.
     pub(crate) added: Arc<[String]>,
-    /// The operators that have found that it does not.
-    pub(crate) differing: Vec<Arc<str>>,
     /// This process will commit it, and no later batch has answers.
     pub(crate) is_live: bool,
     /// No subscriber can have seen it.
@@ -163,17 +161,14 @@ impl Outside {
 
     /// Refuses requests that are not recorded, if the batch must come out as before.
     fn check_new(&self, what: &str, operator: &Arc<str>) -> Result<()> {
-        let mut occasion = self.occasion();
-        if occasion.is_fixed {
-            occasion.differing.push(operator.clone());
-        }
+        let occasion = self.occasion();
         if !occasion.is_fixed || occasion.may_differ || occasion.added.iter().any(|name| **name == **operator) {
             return Ok(());
         }
         let what = format!(
             "batch {} has other {what} for `{operator}` than when it was committed. Either they are not deterministic (take ids \
              and times from map_recorded), or the program was changed. Go back to the program that ran before, stop it gracefully \
-             and change it then",
+             and change it then; or accept the change by name: accept_changed_program()",
             occasion.batch
         );
         Err(Error::new(ErrorKind::Restore, what))

@@ -4,7 +4,7 @@
 use super::{Command, Machine, Phase, Planned, Schedule};
 use millpond_connector::time::BatchTime;
 
-/// Maximum time between two commits. They show that the sinks work, and that no other process has fenced them.
+/// Maximum time between two batches. They show that the process and its log work.
 const HEARTBEAT_MS: u64 = 30_000;
 /// The same with a store. The alert for missing results fires after three minutes.
 const PAID_HEARTBEAT_MS: u64 = 150_000;

@@ -46,9 +46,9 @@ pub(crate) enum Event {
     /// A plan is durable. `waiting`: a source still has records that are in no plan.
     Planned { plan: Planned, waiting: bool },
     /// A batch has been computed and its output has been sent to the committer.
-    Computed { batch: BatchTime, took_ms: u64, over_limit: bool, has_answers: bool },
-    /// The answers of that batch are durable.
-    Answered,
+    Computed { batch: BatchTime, took_ms: u64, over_limit: bool, has_result: bool },
+    /// The result of that batch is durable.
+    Sealed,
     /// A graceful stop has planned the outcomes of all open calls, or waits no longer for them.
     CallsEnded,
     /// The changed state after `batch` has been frozen.
@@ -65,8 +65,6 @@ pub(crate) enum Event {
     Rested,
     /// The state of the newest checkpoint is open again, and the sinks' cursors have been read.
     Recovered { snapshot: BatchTime, committed: BatchTime },
-    /// A follower has become the owner, and has read the sinks' cursors and the last plans of the old owner.
-    TookOver { committed: BatchTime, plans: Vec<Planned> },
     /// Stop after processing all received records.
     StopGracefully,
     /// Whether a source still has records that are in no plan; reported after `StopReceiving`.
@@ -102,8 +100,8 @@ pub(crate) enum Command {
     Compute {
         batch: BatchTime,
     },
-    /// Make the answers of a computed batch durable.
-    LogAnswers {
+    /// Make the result of a computed batch durable.
+    Seal {
         batch: BatchTime,
     },
     Commit {

@@ -1,18 +1,18 @@
-//! The rules for a pipeline that deals with the outside.
+//! The rules for results, and for calls that are open at a stop.
 //!
-//! A batch is neither committed nor frozen before its answers are durable. The next one waits too, because the committer needs the order
+//! A batch is neither committed nor frozen before its result is durable. The next one waits too, because the committer needs the order
 //! to commit a batch before it gets output of a later one.
 
 use super::{Command, Machine, Phase};
 
 impl Machine {
-    /// Requests the commit of the batch that was computed last, unless its answers have to be logged first.
-    pub(super) fn commit_computed(&mut self, has_answers: bool, commands: &mut Vec<Command>) {
+    /// Requests the commit of the batch that was computed last, unless its result has to be sealed first.
+    pub(super) fn commit_computed(&mut self, has_result: bool, commands: &mut Vec<Command>) {
         let batch = self.computed;
-        self.logs_answers = has_answers;
-        if has_answers {
-            commands.push(Command::LogAnswers { batch });
-        } else if batch > self.committed && self.phase != Phase::Following {
+        self.is_sealing = has_result;
+        if has_result {
+            commands.push(Command::Seal { batch });
+        } else if batch > self.committed {
             self.uncommitted.push_back(batch);
             self.commit_what_waits(commands);
         }

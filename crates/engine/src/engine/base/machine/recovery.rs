@@ -46,15 +46,6 @@ impl Machine {
         }
     }
 
-    pub(super) fn took_over(&mut self, committed: BatchTime, commands: &mut Vec<Command>) {
-        if committed < self.computing.unwrap_or(self.computed).max(self.committed) {
-            // A sink lacks a batch whose output the follower has dropped.
-            self.phase = Phase::Recovering { draining: false };
-            return commands.push(Command::Recover);
-        }
-        (self.phase, self.committed, self.reached) = (Phase::Live, committed, committed);
-    }
-
     pub(super) fn recovered(&mut self, snapshot: BatchTime, committed: BatchTime) {
         self.phase = match self.phase {
             Phase::RecoveringToClose => Phase::Closing,
@@ -66,7 +57,7 @@ impl Machine {
         // C advances here if only the answer to a commit was lost.
         self.set_committed(committed);
         self.computed = snapshot;
-        (self.computing, self.logs_answers) = (None, false);
+        (self.computing, self.is_sealing) = (None, false);
         self.uncommitted.clear();
         self.committing = None;
         self.freezing = false;

@@ -1,7 +1,6 @@
 //! Tests the machine with explicit events, and with random ones against the invariants.
 
 mod failures;
-mod follower;
 mod idle;
 mod stops;
 
@@ -35,7 +34,7 @@ fn planned(ms: u64) -> Event {
 }
 
 fn computed(ms: u64) -> Event {
-    Event::Computed { batch: T(ms), took_ms: 1, over_limit: false, has_answers: false }
+    Event::Computed { batch: T(ms), took_ms: 1, over_limit: false, has_result: false }
 }
 
 fn outage() -> Event {
@@ -168,8 +167,7 @@ fn over_the_memory_limit_batches_wait_until_state_is_written() {
     machine.handle(Event::Tick(2000));
     machine.handle(planned(1000));
     machine.handle(planned(2000));
-    let commands =
-        machine.handle(Event::Computed { batch: T(1000), took_ms: 10, over_limit: true, has_answers: false });
+    let commands = machine.handle(Event::Computed { batch: T(1000), took_ms: 10, over_limit: true, has_result: false });
     assert_eq!(commands, [Command::Commit { batch: T(1000) }, Command::Freeze { batch: T(1000) }]);
     assert_eq!(machine.handle(Event::Frozen { batch: T(1000) }), []);
     let write = Command::Write { batch: T(1000), full: false };
@@ -186,7 +184,7 @@ fn only_after_a_long_batch_the_next_one_waits_for_the_checkpoint_before() {
         let events = [planned(1000), planned(2000), planned(3000), computed(1000), Event::Frozen { batch: T(1000) }];
         events.into_iter().chain([Event::Committed { batch: T(1000) }]).for_each(|event| drop(machine.handle(event)));
         let commands =
-            machine.handle(Event::Computed { batch: T(2000), took_ms, over_limit: false, has_answers: false });
+            machine.handle(Event::Computed { batch: T(2000), took_ms, over_limit: false, has_result: false });
         assert_eq!(commands.contains(&Command::Compute { batch: T(3000) }), !waits);
         if waits {
             assert_eq!(machine.handle(Event::Written { batch: T(1000) }), [Command::Freeze { batch: T(2000) }]);
@@ -210,7 +208,7 @@ fn changes_are_saved_when_a_restart_would_have_much_to_compute_again() {
         for batch in range.map(|batch| T(batch * 1000)) {
             machine.handle(Event::Tick(batch.as_ms()));
             machine.handle(planned(batch.as_ms()));
-            let commands = machine.handle(Event::Computed { batch, took_ms, over_limit: false, has_answers: false });
+            let commands = machine.handle(Event::Computed { batch, took_ms, over_limit: false, has_result: false });
             machine.handle(Event::Committed { batch });
             if commands.contains(&Command::Freeze { batch }) {
                 written.extend(machine.handle(Event::Frozen { batch }));
@@ -356,21 +354,21 @@ impl World {
                 let next = self.log.iter().find(|plan| plan.last > self.computed).map(|plan| plan.last);
                 assert_eq!(next, Some(batch), "computed out of order");
                 self.computed = batch;
-                let has_answers = choice.is_multiple_of(3);
+                let has_result = choice.is_multiple_of(3);
                 self.tell(Event::Computed {
                     batch,
                     took_ms: choice as u64 % 200,
                     over_limit: self.over_limit,
-                    has_answers,
+                    has_result,
                 });
             }
-            Command::LogAnswers { batch } => {
+            Command::Seal { batch } => {
                 let too_early = [Command::Commit { batch }, Command::Freeze { batch }];
                 assert!(
                     batch == self.computed && !too_early.iter().any(|one| self.to_do.contains(one)),
                     "went on without answers"
                 );
-                self.tell(Event::Answered);
+                self.tell(Event::Sealed);
             }
             Command::Commit { batch } => {
                 assert!(batch > self.committed, "committed {batch} twice");

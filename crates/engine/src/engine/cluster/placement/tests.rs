@@ -9,7 +9,7 @@ use crate::engine::task::heartbeat::{Attempt, TaskProgress};
 const TASKS: u32 = 6;
 
 fn policy(followers: usize, standbys: usize) -> Policy {
-    Policy { followers, standbys, can_follow: true, session_ms: Some(SESSION_MS), retention_ms: Some(20_000) }
+    Policy { followers, standbys, session_ms: Some(SESSION_MS), retention_ms: Some(20_000) }
 }
 
 fn settled(processes: usize, followers: usize, standbys: usize) -> World {
