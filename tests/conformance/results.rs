@@ -362,11 +362,13 @@ struct Copy {
     bench: Bench,
     queue: Queue<u64>,
     target: Arc<Target>,
+    has_dead_letters: bool,
 }
 
 impl Copy {
     fn new(target: Target) -> Self {
-        Copy { bench: Bench::new(), queue: queue_of(vec![(11..=15).collect()]), target: target.into() }
+        let queue = queue_of(vec![(11..=15).collect()]);
+        Copy { bench: Bench::new(), queue, target: target.into(), has_dead_letters: false }
     }
 
     fn start(&self, added: u64) -> Result<Running> {
@@ -374,6 +376,10 @@ impl Copy {
             let numbers = graph.source("in", source(&self.queue)).map(move |number| number + added);
             numbers.clone().sink("first", self.bench.collection.sink());
             numbers.sink("second", self.target.sink(&self.bench));
+            if self.has_dead_letters {
+                let letters = graph.dead_letters(1).map(|letter| (letter.origin, letter.value, letter.reason));
+                letters.sink("dead", self.bench.collection.sink());
+            }
             Ok(())
         });
         context?.start()
@@ -396,12 +402,15 @@ impl Copy {
 
     /// Leaves the second sink behind, and lets it refuse a row from then on.
     fn refused_after_the_decision() -> Self {
-        let copy = Copy::new(Target::default());
-        copy.start(0).unwrap().stop().unwrap();
-        copy.bench.collection.fail_next_commit("second");
-        copy.fail();
-        copy.target.refuses_13.store(true, SeqCst);
-        copy
+        Copy::new(Target::default()).left_behind()
+    }
+
+    fn left_behind(self) -> Self {
+        self.start(0).unwrap().stop().unwrap();
+        self.bench.collection.fail_next_commit("second");
+        self.fail();
+        self.target.refuses_13.store(true, SeqCst);
+        self
     }
 }
 
@@ -430,6 +439,32 @@ fn a_row_that_is_refused_after_the_decision_is_named_and_needs_a_repair_or_an_or
         }
         assert_eq!(copy.correct(), [Vec::from_iter(11..=15), left]);
         assert!(millpond::orders::list(&pond).unwrap().iter().all(|given| given.outcome.is_some()));
+    }
+}
+
+#[test]
+fn a_row_that_is_refused_after_the_decision_becomes_one_dead_letter_however_the_process_dies() {
+    for dies_at in [None, Some("second"), Some("first"), Some("dead")] {
+        let copy = Copy { has_dead_letters: true, ..Copy::new(Target::default()) }.left_behind();
+        if let Some(sink) = dies_at {
+            copy.bench.collection.fail_next_commit(sink);
+            // The second sink commits during the start.
+            if let Ok(running) = copy.start(0) {
+                copy.bench.clock.advance(seconds(1));
+                running.await_termination_for(LIMIT).unwrap_err();
+            }
+        }
+        for _ in 0..2 {
+            let running = copy.start(0).unwrap();
+            copy.bench.tick(&running);
+            running.stop().unwrap();
+        }
+        assert_eq!(sorted(copy.bench.outputs::<u64>("second", 1)), [[11, 12, 14, 15]]);
+        let letters = copy.bench.outputs::<(String, Vec<u8>, String)>("dead", 4).concat();
+        assert_eq!(Vec::from_iter(letters.iter().map(|of| (&*of.0, &*of.1))), [("1000/3", &b"13"[..])], "{dies_at:?}");
+        assert!(letters[0].2.contains("refuses a row"));
+        let orders = millpond::orders::list(copy.bench.directory.path().join("pond")).unwrap();
+        assert!(orders.iter().all(|given| given.outcome.is_some()));
     }
 }
 

@@ -320,7 +320,7 @@ fn cl10_effects_get_an_epoch_that_rises_and_no_follower_repeats_them() {
         (running, epochs)
     });
     owned.try_iter().for_each(drop);
-    (0..5).for_each(|_| drop(owned.recv_timeout(LIMIT).expect("a batch")));
+    (0..5).for_each(|_| _ = owned.recv_timeout(LIMIT).expect("a batch"));
     assert!(followed.try_recv().is_err());
     follower.stop().and(owner.stop()).expect("they stop");
 }

@@ -133,8 +133,8 @@ fn summary(found: &Inspection) -> String {
     let [snapshot, committed, planned] = cursors.map(shown);
     let verdict = if found.healthy { "healthy" } else { "NOT HEALTHY" };
     let replay = match found.batches_to_replay {
-        0 => "nothing to replay after a crash".into(),
-        batches => format!("{} to replay after a crash", counted(batches, "batch", "batches")),
+        0 => "nothing to compute after a crash".into(),
+        batches => format!("{} to compute after a crash", counted(batches, "batch", "batches")),
     };
     let date = if same { format!("{} UTC   ", dates[0]).trim_start().to_owned() } else { "UTC   ".to_owned() };
     format!("  {date}checkpoint {snapshot}   committed {committed}   planned {planned}     {verdict}, {replay}")

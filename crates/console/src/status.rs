@@ -314,7 +314,7 @@ pub struct Start {
     pub recovered: bool,
     /// Why: `the process was started`, or the error that was recovered from.
     pub why: String,
-    /// Batches that were computed again, if known.
+    /// Batches that were applied or computed, if known.
     pub replayed_batches: Option<u64>,
     /// How long it took.
     pub took_ms: u64,

@@ -71,11 +71,12 @@ pub struct StageFigures {
     pub share: f64,
 }
 
-/// What a crash would cost: the committed and planned batches since the newest checkpoint are computed again.
+/// What a crash would cost: of the batches since the newest checkpoint, the committed ones are
+/// applied from the log, and the others are computed.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct CrashCost {
-    /// Number of batches to compute again.
+    /// Number of batches to apply or compute.
     pub batches: u64,
     /// Their records.
     pub records: u64,

@@ -8,6 +8,7 @@ use std::path::Path;
 
 use millpond_connector::clock::{Clock, SystemClock};
 use millpond_connector::error::{Error, ErrorKind, Result};
+use millpond_connector::source::MalformedRecord;
 pub use millpond_connector::source::SeekTo;
 use millpond_connector::time::BatchTime;
 use millpond_wal::durable::{failed, rename, sync_directory, sync_file};
@@ -19,7 +20,7 @@ pub(crate) const FOLDER: &str = "orders";
 pub(crate) const KEY: &str = "order/";
 /// An order expires after this time, so that it cannot apply to a later incident.
 pub(crate) const VALID_MS: u64 = 3_600_000;
-const VERSION: u32 = 3;
+const VERSION: u32 = 4;
 /// The file in which an application answers [`Order::Records`], relative to its directory.
 pub const RECORDS_FILE: &str = "orders/records.jsonl";
 
@@ -94,6 +95,9 @@ pub struct GivenOrder {
     pub outcome: Option<String>,
     /// P when a start last began to seek. Each later plan has the new positions.
     pub(crate) sought_after: Option<BatchTime>,
+    /// A row that its sink has refused after the decision, until a batch has committed it as a dead letter. The engine gives such orders.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) letter: Option<MalformedRecord>,
 }
 
 impl Order {
@@ -120,9 +124,8 @@ impl Order {
     /// Returns the record of a new order. One that waits already is renewed, so a repeated command does not apply twice.
     pub(crate) fn given(self, task: Option<u32>, earlier: Vec<GivenOrder>) -> Result<GivenOrder> {
         if let Order::Cancel { id } = &self {
-            let open = earlier
-                .into_iter()
-                .find(|given| given.id == *id && given.outcome.is_none() && given.sought_after.is_none());
+            let open =
+                earlier.into_iter().find(|given| given.id == *id && given.outcome.is_none() && !given.has_begun());
             let open = open
                 .ok_or_else(|| Error::configuration(format!("no order `{id}` waits. `millpond orders` lists them")))?;
             return Ok(GivenOrder { outcome: Some("Cancelled".into()), ..open });
@@ -136,7 +139,16 @@ impl Order {
         let random =
             getrandom::u32().map_err(|error| Error::new(ErrorKind::Retry, format!("no random number: {error}")))?;
         let id = format!("{given_ms}-{random:08x}");
-        Ok(GivenOrder { version: VERSION, id, given_ms, task, order: self, outcome: None, sought_after: None })
+        Ok(GivenOrder {
+            version: VERSION,
+            id,
+            given_ms,
+            task,
+            order: self,
+            outcome: None,
+            sought_after: None,
+            letter: None,
+        })
     }
 }
 
@@ -176,6 +188,11 @@ pub(crate) fn read(directory: &Path) -> Result<Vec<GivenOrder>> {
 }
 
 impl GivenOrder {
+    /// Returns whether it can neither expire nor be cancelled any more.
+    pub(crate) fn has_begun(&self) -> bool {
+        self.sought_after.is_some() || self.letter.is_some()
+    }
+
     pub(crate) fn encode(&self) -> Vec<u8> {
         serde_json::to_vec(self).expect("all keys are texts")
     }

@@ -34,7 +34,8 @@ pub struct TestHooks {
     /// How long batches may compute before their changes are saved. Default: 100 ms. With zero, each batch is
     /// saved.
     pub unsaved_limit: Option<Duration>,
-    /// Logs and applies no results, so that a start computes committed batches again, as the task of a cluster does.
+    /// Logs and applies no results, so that a start computes committed batches again, as after an
+    /// upgrade.
     pub replays: bool,
 }
 

@@ -5,7 +5,7 @@ use millpond::{DStream, Rdd};
 use crate::numbering::number_sorted;
 use crate::{Edge, Vertex};
 
-/// An algorithm for [`Pregel`] on vertices `V` and edges with attributes `E`. Its methods must be deterministic.
+/// An algorithm for [`Pregel`] on vertices `V` and edges with attributes `E`.
 ///
 /// ```
 /// use millpond_graph::{Edge, Messages, Pregel, Triplet, VertexProgram};

@@ -123,9 +123,11 @@ impl Cluster {
         self
     }
 
-    /// Number of other processes that compute each task too, without output. Default: 0.
+    /// Number of other processes that apply each task's committed changes to a copy of its state.
+    /// Default: 0.
     ///
-    /// A follower takes the task over about a second after its owner has died. It needs the CPU time and the memory of the task.
+    /// A follower takes the task over about a second after its owner has died. It reads no input
+    /// and calls no function of the program.
     ///
     /// ```
     /// use millpond::{Cluster, seconds};

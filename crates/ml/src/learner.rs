@@ -9,9 +9,10 @@ use crate::Random;
 
 /// An algorithm that trains a model on records of type `T`, for [`train`](crate::ModelStream::train).
 ///
-/// Each partition of a batch [adds](Self::add) its records to a partial result. The results are [merged](Self::merge) in the order
-/// of the partitions, and [applied](Self::apply) to the model. All methods must be deterministic, which
-/// [`conformance::learner`](crate::conformance::learner) tests.
+/// Each partition of a batch [adds](Self::add) its records to a partial result. The results are
+/// [merged](Self::merge) in the order of the partitions, and [applied](Self::apply) to the model.
+/// [`conformance::learner`](crate::conformance::learner) tests that the same records give the same
+/// model.
 ///
 /// ```
 /// use millpond_ml::{Learner, Next, Pass, Random, conformance};

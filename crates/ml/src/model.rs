@@ -52,8 +52,8 @@ pub trait ModelStream<'g, T> {
     /// A parameter of the learner is invalid.
     fn train<L: Learner<T>>(self, name: &str, learner: L) -> Result<Model<'g, L::Model>>;
 
-    /// Maps each record together with a model. A trained model is as it was after the previous batch, so no prediction has seen
-    /// its own label. `f` must be deterministic.
+    /// Maps each record together with a model. A trained model is as it was after the previous
+    /// batch, so no prediction has seen its own label.
     fn with_model<M: 'static, S: Value + Sync, U: Send + 'static>(
         self,
         model: &Model<'g, M, S>,

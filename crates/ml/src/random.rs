@@ -1,4 +1,4 @@
-//! Counter-based random numbers, which a replay draws again (ML4).
+//! Counter-based random numbers, which each attempt of a batch draws again (ML4).
 
 use std::f64::consts::TAU;
 

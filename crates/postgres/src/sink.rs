@@ -186,6 +186,14 @@ impl Sink for PostgresSink {
         format!("Postgres table {}{place}", self.options.table)
     }
 
+    fn encoding(&self) -> Vec<u8> {
+        format!("Postgres table {}", self.options.table).into_bytes()
+    }
+
+    fn transaction(&self) -> Option<u64> {
+        self.joined.as_ref().map(|joined| Arc::as_ptr(&joined.group).addr() as u64)
+    }
+
     fn read_cursor(&mut self, start: &SinkStart) -> Result<Option<Cursor>> {
         if self.options.patches && (self.options.upsert.is_none() || self.options.is_mirror) {
             let what = "`patches` needs `upsert`, and does not fit a mirror, whose rows are whole. Remove it";

@@ -42,8 +42,9 @@ pub trait Sql {
     /// ```
     ///
     /// # Errors
-    /// [`Configuration`](millpond::ErrorKind::Configuration) if the query is invalid, if a replay could answer it differently,
-    /// or if its result does not fit `U`. For a stream, also if it fails for an empty batch.
+    /// [`Configuration`](millpond::ErrorKind::Configuration) if the query is invalid, if it is not
+    /// deterministic, or if its result does not fit `U`. For a stream, also if it fails for an
+    /// empty batch.
     fn sql<U: DeserializeOwned + Send + 'static>(self, query: &str) -> Result<Self::Of<U>>;
 }
 

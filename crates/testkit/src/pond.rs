@@ -262,7 +262,8 @@ impl TestPond {
         self
     }
 
-    /// Computes committed batches again after a crash, as a cluster does. That reveals functions that are not deterministic.
+    /// Computes committed batches again after a crash, as the first start after an upgrade from a
+    /// release without results does.
     pub fn replaying(&mut self) -> &mut Self {
         self.replays = true;
         self

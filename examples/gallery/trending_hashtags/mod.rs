@@ -60,7 +60,8 @@ fn add((mut counts, mut authors): Summary, (tags, author): (BTreeSet<String>, St
     (counts, authors)
 }
 
-/// Returns the distinct hashtags in lower case. A `HashSet` would iterate in a different order in a replay.
+/// Returns the distinct hashtags in lower case. A `HashSet` would iterate in a different order in
+/// each run.
 fn hashtags(text: &str) -> BTreeSet<String> {
     let tags = text.split_whitespace().filter_map(|word| word.strip_prefix('#'));
     let tags = tags.filter_map(|tag| tag.split(|c: char| c.is_ascii_punctuation() && c != '_').next());

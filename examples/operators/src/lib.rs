@@ -13,8 +13,8 @@ pub trait TryReduceByWindow<T> {
     /// Reduces the records of the last `length` to one, after each batch. An empty window produces no element. An error
     /// fails the task, like a panic.
     ///
-    /// `length` must be a multiple of the stream's slide; otherwise the context does not open. `name` identifies the
-    /// window in the checkpoint. The function must be associative and deterministic.
+    /// `length` must be a multiple of the stream's slide; otherwise the context does not open.
+    /// `name` identifies the window in the checkpoint. The function must be associative.
     ///
     /// ```
     /// use fallible_windows::TryReduceByWindow;

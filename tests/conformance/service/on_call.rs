@@ -147,7 +147,7 @@ fn an_order_expires_and_one_of_a_newer_program_is_called_newer() {
     Life::start(&bench, &pipeline).error(&[(1, 0)]);
     let file = pond(&bench).join("orders/0-0.json");
     std::fs::create_dir(file.parent().unwrap()).unwrap();
-    std::fs::write(&file, r#"{"version":4}"#).unwrap();
+    std::fs::write(&file, r#"{"version":5}"#).unwrap();
     assert_has(&error_at_start(&bench, &pipeline), &["0-0.json", "newer Millpond"]);
     std::fs::write(&file, r#"{"version":1,"id":"0-0","given_ms":0,"order":{"skip_failing":{"at_most":1}}}"#).unwrap();
     bench.clock.advance(minutes(60));

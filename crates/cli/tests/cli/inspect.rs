@@ -123,7 +123,7 @@ fn a_stopped_application_has_nothing_to_replay() {
     assert_eq!(found["process"], Value::Null, "{found:#}");
     assert_eq!(found["operators"][0]["keys"], 4, "{found:#}");
     let text = millpond(["inspect", &pond.shown()]).succeeded().out;
-    assert!(text.contains("healthy, nothing to replay after a crash"), "{text}");
+    assert!(text.contains("healthy, nothing to compute after a crash"), "{text}");
 }
 
 #[test]

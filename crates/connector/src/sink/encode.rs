@@ -43,7 +43,7 @@ pub trait Encode<T, M>: Send + Sync + 'static {
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Text;
 
-/// Encodes each record as JSON, without a key. The order of a hash map or hash set does not affect a replay.
+/// Encodes each record as JSON, without a key. The entries of a hash map or hash set are sorted.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Json;
 

@@ -18,7 +18,7 @@ use crate::error::Result;
 /// # Ok::<(), millpond_connector::Error>(())
 /// ```
 pub trait Format<T>: Send + Sync + 'static {
-    /// Returns the bytes, which must be the same in a replay. `None` is no key, or a tombstone.
+    /// Returns the bytes. `None` is no key, or a tombstone.
     ///
     /// # Errors
     /// The value has no form in this format.

@@ -48,10 +48,10 @@ pub trait Sink: Send + 'static {
     /// Describes the sink and its target for people, such as `Kafka topic counts, transactional id word-count`.
     fn describe(&self) -> String;
 
-    /// Returns what the bytes of its records mean beyond [`describe`](Sink::describe), such as the columns of positional rows. A
-    /// sink gets output from the log only if both are as in the program that has logged it.
+    /// Returns what the bytes of its records mean, such as their format or their table, but not the address of a server. A sink
+    /// gets output from the log only if this is as in the program that has logged it. Default: its description.
     fn encoding(&self) -> Vec<u8> {
-        Vec::new()
+        self.describe().into_bytes()
     }
 
     /// Tells the sink which task of a cluster it belongs to. Each task has its own copy of this sink. Called before

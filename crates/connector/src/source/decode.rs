@@ -13,7 +13,7 @@ use crate::sink::is_option;
 
 /// Decodes a record into an item.
 ///
-/// Must be deterministic: after a crash the same record is decoded again and has to produce the same item.
+/// A record may be decoded again until its batch has committed.
 ///
 /// ```
 /// use millpond_connector::BoxError;

@@ -82,8 +82,7 @@ pub enum DataLoss {
     /// Stop with an error that names the lost records.
     #[default]
     Stop,
-    /// Report the loss to the log and to listeners, and continue with the remaining records. A replay cannot recompute
-    /// output from lost records, so that start also needs `accept_changed_program()` on the builder.
+    /// Report the loss to the log and to listeners, and continue with the remaining records.
     Skip,
 }
 

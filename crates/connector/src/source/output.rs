@@ -52,7 +52,7 @@ pub trait SourceOutput<T> {
 }
 
 /// A record that the decoder rejected.
-#[derive(Clone, Debug, PartialEq, serde::Serialize, serde::Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
 pub struct MalformedRecord {
     /// Where it was read, for example `topic orders, partition 3, offset 4711`, or a file and a byte offset.
     pub origin: String,

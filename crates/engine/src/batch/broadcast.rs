@@ -34,10 +34,9 @@ impl<T> Deref for Broadcast<T> {
 impl BatchContext {
     /// Shares a value with all functions of a pipeline. Each function captures a clone of the returned handle.
     ///
-    /// A plain `Arc` works too. On the context of a graph, `broadcast` also stores a hash of the value in the
-    /// checkpoint. The code that creates the value runs again at every start. If the value has changed while batches
-    /// must be replayed, the start is refused with an error that names it, because the replay would produce different
-    /// output.
+    /// A plain `Arc` works too. On the context of a graph, `broadcast` also stores a hash of the
+    /// value in the checkpoint. The code that creates the value runs again at every start. Another
+    /// value is refused only if committed batches must be computed again, as after an upgrade.
     ///
     /// ```
     /// use millpond::BatchContext;

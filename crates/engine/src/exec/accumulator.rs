@@ -1,8 +1,8 @@
 //! Accumulators: counters that the functions of a pipeline add to, counted exactly once per committed batch.
 //!
-//! Additions of a task are staged on its thread and applied when the task has succeeded, like its other effects (H9).
-//! Additions of a batch are applied when the whole batch is computed. The driver keeps the totals and stores them in
-//! checkpoints. A replay adds the same amounts to the checkpoint's values.
+//! Additions of a task are staged on its thread and applied when the task has succeeded, like its
+//! other effects (H9). Additions of a batch are applied when the whole batch is computed. The
+//! driver keeps the totals and stores them in checkpoints. The seal of each result has them too.
 
 use std::cell::RefCell;
 use std::fmt;

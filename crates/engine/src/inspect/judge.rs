@@ -10,6 +10,7 @@ use super::log::FoundLog;
 use super::positions::{self, hex};
 use super::report::{Committed, CommittedFrom, InspectedOperator, InspectedSink, InspectedSource, Inspection, Process};
 use crate::engine::base::manifest::{Manifest, SinkState};
+use crate::engine::base::plans::Plans;
 use crate::engine::base::rules::Stored;
 use crate::engine::stored::status_file::Noted;
 use millpond_connector::error::Result;
@@ -55,6 +56,8 @@ pub(super) fn inspection(
         }));
     }
     let noted = noted.filter(|noted| runs.contains(&noted.run));
+    let committed = committed(&manifest, &log.state.plans, noted.as_ref(), &cursors);
+    let again = || plans.iter().filter(|plan| plan.last > committed.batch || plan.earlier.is_some());
     Inspection {
         directory: directory.to_owned(),
         application: manifest.application.clone(),
@@ -66,10 +69,10 @@ pub(super) fn inspection(
         batch_interval_ms: manifest.interval_ms,
         state_backend,
         snapshot: manifest.batch,
-        committed: committed(&manifest, noted.as_ref(), &cursors),
+        committed,
         planned: stored.planned(),
-        batches_to_replay: plans.len() as u64,
-        records_to_replay: plans.iter().map(BatchPlan::records).sum(),
+        batches_to_replay: again().count() as u64,
+        records_to_replay: again().map(BatchPlan::records).sum(),
         log: log.report,
         checkpoints: all,
         operators: inspected(&operators),
@@ -101,14 +104,27 @@ fn inspected(operators: &[OperatorRecord]) -> Vec<InspectedOperator> {
 }
 
 /// Determines C: from the sinks' cursors if all can be read locally, otherwise from the note, otherwise S.
-fn committed(manifest: &Manifest, noted: Option<&Noted>, cursors: &Cursors) -> Committed {
+fn committed(manifest: &Manifest, plans: &Plans, noted: Option<&Noted>, cursors: &Cursors) -> Committed {
     let says = |cursor: &Option<Result<Option<Cursor>>>| match cursor {
         Some(Ok(Some(cursor))) if cursor.deployment == manifest.deployment => Some(cursor.batch),
         _ => None,
     };
     let all: Option<Vec<_>> = cursors.iter().map(says).collect();
-    if let Some(oldest) = all.and_then(|all| all.into_iter().min()) {
-        return Committed { batch: oldest, from: CommittedFrom::Sinks };
+    if let Some(all) = all
+        && let Some((&oldest, &newest)) = all.iter().min().zip(all.iter().max())
+    {
+        // A commit leaves out the sinks for which it has no output, and one without any is only in the log and the note.
+        let known =
+            [Some(newest), plans.newest_sealed(), noted.map(|noted| noted.committed)].into_iter().max().flatten();
+        let is_everywhere = |plan: &&BatchPlan| match plans.result(plan.last) {
+            Some(sealed) => {
+                manifest.sinks.iter().zip(&all).all(|(sink, has)| sealed.output(&sink.name).written <= *has)
+            }
+            None if plan.earlier.is_some() => plan.last <= oldest,
+            None => Some(plan.last) <= known,
+        };
+        let batch = plans.iter().take_while(is_everywhere).last().map_or(manifest.batch, |plan| plan.last);
+        return Committed { batch, from: CommittedFrom::Sinks };
     }
     match noted {
         // After a power failure, the note may be older than the checkpoint.

@@ -33,12 +33,12 @@ pub struct Inspection {
     /// S: the batch of the newest usable checkpoint.
     #[serde(rename = "snapshot_ms")]
     pub snapshot: BatchTime,
-    /// C: the newest batch that every sink has committed, as far as can be determined locally.
+    /// C: the newest batch whose output every sink has, as far as can be determined locally.
     pub committed: Committed,
     /// P: the newest batch whose plan is in the log.
     #[serde(rename = "planned_ms")]
     pub planned: BatchTime,
-    /// Plans after S, which a start replays. One plan can cover several batches without input.
+    /// Plans that a start computes: those after C, and all that an earlier release has left. One plan can cover several batches without input.
     pub batches_to_replay: u64,
     /// Records in those plans.
     pub records_to_replay: u64,

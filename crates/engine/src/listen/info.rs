@@ -274,7 +274,8 @@ pub struct RecoveryInfo {
     pub start_ms: u64,
     /// How long it took, until the next batch could be computed.
     pub took: Duration,
-    /// Number of planned batches after the newest checkpoint, which are computed again.
+    /// Number of planned batches after the newest checkpoint, which are applied from the log or
+    /// computed.
     pub replayed_batches: u64,
     /// The error that made it necessary.
     pub reason: String,

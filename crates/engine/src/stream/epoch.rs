@@ -27,8 +27,8 @@ impl Epoch {
 impl Graph<'_> {
     /// Returns a fencing token for the function of `for_each_rdd`.
     ///
-    /// A process that was paused can write after its successor. Store the epoch with each value, and let the other system refuse
-    /// lower ones. Do not put it into records or state, because a replay has another epoch.
+    /// A process that was paused can write after its successor. Store the epoch with each value,
+    /// and let the other system refuse lower ones.
     ///
     /// ```
     /// # use millpond::prelude::*;

@@ -67,8 +67,8 @@ impl<'g, T: Send + 'static> DStream<'g, T> {
         self
     }
 
-    /// Applies a function to all records of each batch, in order and in one task. An error fails the task. The function must be
-    /// deterministic.
+    /// Applies a function to all records of each batch, in order and in one task. An error fails
+    /// the task.
     ///
     /// Unlike [`transform`](DStream::transform), it may be skipped for batches without input. If it has output for those, call
     /// [`Graph::needs_every_batch`].

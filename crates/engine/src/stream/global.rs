@@ -29,8 +29,8 @@ pub struct GlobalState<'g, S> {
 }
 
 impl<'g, T: Send + 'static> DStream<'g, T> {
-    /// Keeps one value for the whole stream. For each batch, `update` receives the value and the records, and returns the new
-    /// value, or `None` to keep it. It must be deterministic. An error fails the batch.
+    /// Keeps one value for the whole stream. For each batch, `update` receives the value and the
+    /// records, and returns the new value, or `None` to keep it. An error fails the batch.
     ///
     /// The value is updated even if nothing reads it. It is stored under the key `()`, and cloned for each batch, so put large
     /// parts that rarely change into an `Arc`. `description` is as for [`named`](Self::named). In a cluster, the operator must
@@ -113,7 +113,8 @@ impl<'g, T: Send + 'static> DStream<'g, T> {
 
     /// Maps chunks of records together with a global state, as it was after the previous batch. An error fails the task.
     ///
-    /// The result for a record must not depend on the other records of its chunk, because a replay may cut other chunks.
+    /// The result for a record must not depend on the other records of its chunk, because another
+    /// attempt may cut other chunks.
     ///
     /// ```
     /// # use millpond::{prelude::*, stream::GlobalState};
@@ -253,8 +254,9 @@ pub struct BatchRecords<T> {
 }
 
 impl<T: Send + 'static> BatchRecords<T> {
-    /// Returns what the program has chosen for this batch, which a replay gets again. `choose` gets the choice of an earlier attempt,
-    /// and false if a reader of state may have seen the batch.
+    /// Returns what the program has chosen for this batch, which its next attempt gets again.
+    /// `choose` gets the choice of an earlier attempt, and false if a reader of state may have seen
+    /// the batch.
     #[doc(hidden)]
     pub fn choice(&self, choose: impl FnOnce(Option<&[u8]>, bool) -> Option<Vec<u8>>) -> Result<Option<Vec<u8>>> {
         Ok(self.outside.choice(&self.label, self.env.batch, choose)?.map(Vec::from))

@@ -134,9 +134,9 @@ impl Graph<'_> {
     /// Returns a context for data sets of this pipeline: [`Rdd`](crate::Rdd)s of files and collections that you can
     /// join with its batches.
     ///
-    /// Data sets are read again at every start, and the checkpoint contains a hash of their content. If a data set has
-    /// changed while batches must be replayed, the start is refused with an error that names it, because the replay
-    /// would produce different output.
+    /// Data sets are read again at every start, and the checkpoint contains a hash of their
+    /// content. A data set may change between starts. Only if committed batches must be computed
+    /// again, as after an upgrade, is such a start refused.
     ///
     /// ```
     /// # use millpond::{StreamingContext, TextFile as _, source::{Queue, QueueSource}, sink::FileSink};

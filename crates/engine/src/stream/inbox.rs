@@ -1,5 +1,6 @@
-//! Stores the records that a shuffle has read and not delivered: parts of incomplete batches, and what was on its way in an
-//! application with other tasks that this one continues. They are state, so every replay delivers them in the same batch.
+//! Stores the records that a shuffle has read and not delivered: parts of incomplete batches, and
+//! what was on its way in an application with other tasks that this one continues. They are state,
+//! so they are delivered exactly once.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, OnceLock, PoisonError, RwLock};

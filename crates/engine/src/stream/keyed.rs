@@ -45,8 +45,8 @@ impl<'g, T: Send + 'static> DStream<'g, T> {
 }
 
 impl<'g, K: Key, V: Send + 'static> DStream<'g, (K, V)> {
-    /// Reduces the values of each key in a batch to one: in record order within a partition, then in partition order.
-    /// The function must be associative and deterministic.
+    /// Reduces the values of each key in a batch to one: in record order within a partition, then
+    /// in partition order. The function must be associative.
     ///
     /// ```
     /// # use millpond::prelude::*;
@@ -98,7 +98,7 @@ impl<'g, K: Key, V: Send + 'static> DStream<'g, (K, V)> {
         self.apply("group_by_key", |rdd, label, _| Ok(rdd.group_by_key_labelled(label, None))).combined(scope, merge)
     }
 
-    /// Applies a function to each value and keeps the keys. The function must be deterministic.
+    /// Applies a function to each value and keeps the keys.
     ///
     /// ```
     /// # use millpond::prelude::*;
@@ -149,7 +149,7 @@ impl<'g, K: Key, V: Send + 'static> DStream<'g, (K, V)> {
         .in_scope(scope)
     }
 
-    /// Maps each value to any number of values with the same key. The function must be deterministic.
+    /// Maps each value to any number of values with the same key.
     ///
     /// ```
     /// # use millpond::prelude::*;
@@ -172,9 +172,9 @@ impl<'g, K: Key, V: Send + 'static> DStream<'g, (K, V)> {
         mapped.in_scope(scope)
     }
 
-    /// Aggregates the values of each key in a batch. `create` starts an accumulator from the first value, `add` adds a
-    /// further value from the same partition, and `merge` combines the accumulators of two partitions, in partition
-    /// order. The functions must be deterministic.
+    /// Aggregates the values of each key in a batch. `create` starts an accumulator from the first
+    /// value, `add` adds a further value from the same partition, and `merge` combines the
+    /// accumulators of two partitions, in partition order.
     ///
     /// ```
     /// # use millpond::prelude::*;

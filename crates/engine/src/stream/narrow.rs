@@ -11,7 +11,7 @@ use crate::rdd::{EachChunk, Rdd, StorageLevel, Untyped, in_chunks, mapping, try_
 use millpond_connector::error::{BoxError, Error, Result};
 
 impl<'g, T: Send + 'static> DStream<'g, T> {
-    /// A function of each record. It must be deterministic: after a crash it is computed again.
+    /// Applies a function to each record. It may run again for a batch that has not committed.
     ///
     /// A panic fails the task; it is tried again a bounded number of times, then the context stops.
     ///
@@ -40,7 +40,7 @@ impl<'g, T: Send + 'static> DStream<'g, T> {
         self.cast().map_any("try_map", try_mapping(move |record| f(record).map_err(failed))).cast()
     }
 
-    /// Any number of records for each. The function must be deterministic.
+    /// Any number of records for each.
     ///
     /// ```
     /// # use millpond::prelude::*;
@@ -61,8 +61,8 @@ impl<'g, T: Send + 'static> DStream<'g, T> {
 
     /// Adds any number of records to `out` for each record.
     ///
-    /// Does the same as [`flat_map`](DStream::flat_map) without allocating a collection for each record, and may add what borrows from it only
-    /// for the length of the call. The function must be deterministic.
+    /// Does the same as [`flat_map`](DStream::flat_map) without allocating a collection for each
+    /// record, and may add what borrows from it only for the length of the call.
     ///
     /// ```
     /// use millpond::prelude::*;
@@ -81,7 +81,7 @@ impl<'g, T: Send + 'static> DStream<'g, T> {
         })
     }
 
-    /// Keeps the records for which `f` returns `Some`, as what it returns. The function must be deterministic.
+    /// Keeps the records for which `f` returns `Some`, as what it returns.
     ///
     /// ```
     /// # use millpond::prelude::*;
@@ -110,7 +110,7 @@ impl<'g, T: Send + 'static> DStream<'g, T> {
         })
     }
 
-    /// The records for which `f` is true. The function must be deterministic.
+    /// The records for which `f` is true.
     ///
     /// ```
     /// # use millpond::prelude::*;
@@ -128,8 +128,8 @@ impl<'g, T: Send + 'static> DStream<'g, T> {
         filtered.in_scope(scope)
     }
 
-    /// Applies a function to all records of each partition, in order. Each partition is collected in memory first. The
-    /// function is also called for empty partitions, and must be deterministic.
+    /// Applies a function to all records of each partition, in order. Each partition is collected
+    /// in memory first. The function is also called for empty partitions.
     ///
     /// For a function that returns a `Result`, use [`try_map_partitions`](DStream::try_map_partitions).
     ///
@@ -193,8 +193,9 @@ impl<'g, T: Send + 'static> DStream<'g, T> {
 
     /// Applies a function to a chunk of consecutive records at a time, usually about a thousand. An error fails the task.
     ///
-    /// Unlike [`try_map_partitions`](DStream::try_map_partitions), this does not collect a partition in memory. A replay can end its
-    /// chunks at other records, so the pipeline's output must not depend on where they end.
+    /// Unlike [`try_map_partitions`](DStream::try_map_partitions), this does not collect a
+    /// partition in memory. Another attempt can end its chunks at other records, so the pipeline's
+    /// output must not depend on where they end.
     ///
     /// ```
     /// # use millpond::prelude::*;
@@ -340,8 +341,8 @@ impl<'g, T: Send + 'static> DStream<'g, T> {
         count.in_scope(scope)
     }
 
-    /// All records of each batch folded into one, in the order of records and partitions; no element for an empty batch.
-    /// The function must be associative and deterministic.
+    /// All records of each batch folded into one, in the order of records and partitions; no
+    /// element for an empty batch. The function must be associative.
     ///
     /// ```
     /// # use millpond::prelude::*;

@@ -189,8 +189,9 @@ impl<'g, T: Serialize + Send + 'static> DStream<'g, T> {
     /// Commits each batch's records to a sink. `encode(record, batch time, out)` adds whatever records it likes to `out`,
     /// with keys, values and headers.
     ///
-    /// The name is the sink's place in the cursor and the checkpoint. The function must be deterministic. A sink that
-    /// cannot keep exactly-once is refused unless it is wrapped in [`at_least_once`](millpond_connector::sink::at_least_once).
+    /// The name is the sink's place in the cursor and the checkpoint. A sink that cannot keep
+    /// exactly-once is refused unless it is wrapped in
+    /// [`at_least_once`](millpond_connector::sink::at_least_once).
     ///
     /// ```
     /// # use millpond::prelude::*;
@@ -422,7 +423,7 @@ impl<'g, T: Clone + Send + 'static> DStream<'g, T> {
         }));
     }
 
-    /// Computes the stream only for the state of its operators. Unlike other outputs without a sink, it allows followers in a cluster.
+    /// Computes the stream only for the state of its operators.
     ///
     /// ```
     /// # use millpond::prelude::*;

@@ -15,8 +15,9 @@ impl<'g, T: Clone + Send + 'static> DStream<'g, T> {
     /// milliseconds. Each record becomes one line, as in [`Rdd::save_as_text_file`]. A directory appears only when it
     /// is complete.
     ///
-    /// Saving is idempotent per batch: if the directory exists, a replay of the batch after a crash leaves it
-    /// unchanged. When you start over with a new pipeline directory, use another prefix or delete the old output.
+    /// Saving is idempotent per batch: if the directory exists, another attempt of the batch after
+    /// a crash leaves it unchanged. When you start over with a new pipeline directory, use another
+    /// prefix or delete the old output.
     ///
     /// ```
     /// # use millpond::prelude::*;

@@ -23,7 +23,7 @@ impl<'g, T: Send + 'static> DStream<'g, T> {
     /// Use it if one record changes several keys, or if one key leads to the next, as in a graph. Otherwise prefer
     /// [`map_with_state`](Self::map_with_state): `f` runs on one thread, and a cluster needs [`gather`](Self::gather) before it.
     ///
-    /// The function must be deterministic. An error undoes its changes and fails the task.
+    /// An error undoes its changes and fails the task.
     ///
     /// ```
     /// # use millpond::{prelude::*, stream::Table};

@@ -10,7 +10,7 @@ use millpond_connector::error::Result;
 use millpond_connector::time::BatchTime;
 
 impl<'g, T: Send + 'static> DStream<'g, T> {
-    /// Any function of each batch's `Rdd`; it is called for every batch, also empty ones. The function must be deterministic.
+    /// Any function of each batch's `Rdd`; it is called for every batch, also empty ones.
     ///
     /// The `Rdd` is there for this batch ([`Rdd`]); what a function needs of an earlier one is state, and not kept in its closure:
     ///
@@ -47,7 +47,7 @@ impl<'g, T: Send + 'static> DStream<'g, T> {
         transformed.in_scope(scope)
     }
 
-    /// Any function of the `Rdd`s of two streams; it is called for every batch. The function must be deterministic.
+    /// Any function of the `Rdd`s of two streams; it is called for every batch.
     ///
     /// ```
     /// # use millpond::prelude::*;
@@ -79,8 +79,8 @@ impl<'g, T: Send + 'static> DStream<'g, T> {
 }
 
 impl<'g> Graph<'g> {
-    /// Any function of the `Rdd`s of any number of streams of one type, in the order given; it is called for every batch. The function
-    /// must be deterministic. A transform of no streams is an error when the context is opened.
+    /// Any function of the `Rdd`s of any number of streams of one type, in the order given; it is
+    /// called for every batch. A transform of no streams is an error when the context is opened.
     ///
     /// ```
     /// # use millpond::prelude::*;

@@ -27,8 +27,8 @@ impl<'g, K: Key, V: Send + 'static> DStream<'g, (K, V)> {
     /// key that has state or new values. Returning `None` removes the key. The output contains every key with its new
     /// state.
     ///
-    /// `name` identifies the state in the checkpoint, so do not change it when you edit the code around it. The
-    /// function must be deterministic. If a batch touches only a few of many keys,
+    /// `name` identifies the state in the checkpoint, so do not change it when you edit the code
+    /// around it. If a batch touches only a few of many keys,
     /// [`update_active_by_key`](Self::update_active_by_key) is cheaper.
     ///
     /// ```
@@ -74,7 +74,7 @@ impl<'g, K: Key, V: Send + 'static> DStream<'g, (K, V)> {
     /// Folds the values of each key into a state that starts as `initial`. Outputs the keys with new values in the batch, each with its
     /// new state.
     ///
-    /// The name identifies the state in checkpoints. The function must be deterministic.
+    /// The name identifies the state in checkpoints.
     ///
     /// ```
     /// use millpond::prelude::*;

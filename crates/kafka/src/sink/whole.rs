@@ -21,7 +21,7 @@ pub struct KafkaOutput<K, V> {
     pub value: Option<V>,
     /// The headers in order.
     pub headers: Vec<(String, Option<Vec<u8>>)>,
-    /// Further headers, which may differ in a replay.
+    /// Further headers, which follow the others.
     pub unchecked_headers: Vec<(String, Vec<u8>)>,
     /// One of the sink's topics. Default: its first one.
     pub topic: Option<String>,

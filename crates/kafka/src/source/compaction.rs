@@ -1,4 +1,5 @@
-//! Compacted input. A replay reads committed batches again, so the log has to keep them, or compaction has to leave new records alone.
+//! Compacted input. A batch that has not committed may be read again, so the log has to keep its
+//! records, or compaction has to leave new records alone.
 
 use std::collections::HashSet;
 use std::sync::{Mutex, PoisonError};

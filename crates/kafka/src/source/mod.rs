@@ -113,8 +113,8 @@ impl KafkaSource<Raw> {
 impl<D> KafkaSource<D> {
     /// Decodes each record with your function.
     ///
-    /// The function borrows the record from librdkafka's buffer, so only what it keeps is copied. It must be
-    /// deterministic: after a crash it is called again for the same records.
+    /// The function borrows the record from librdkafka's buffer, so only what it keeps is copied.
+    /// It may be called again for the records of a batch that has not committed.
     ///
     /// A record for which it returns an error is malformed; see [`skip_malformed`](Self::skip_malformed).
     pub fn decode<F, T, E>(self, function: F) -> KafkaSource<DecodeWith<F, T, E>>

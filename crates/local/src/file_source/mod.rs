@@ -150,9 +150,10 @@ impl FileSource<String> {
 impl<T: Send + 'static> FileSource<T> {
     /// Decodes each line with your function.
     ///
-    /// The function must be deterministic, because lines are decoded again after a crash. A line for which it returns
-    /// an error stops the pipeline, unless [`skip_malformed`](FileSource::skip_malformed) is set or the program reads
-    /// malformed records as a second stream.
+    /// The function may be called again for the lines of a batch that has not committed. A line for
+    /// which it returns an error stops the pipeline, unless
+    /// [`skip_malformed`](FileSource::skip_malformed) is set or the program reads malformed records
+    /// as a second stream.
     pub fn decode<U, E, F>(self, decoder: F) -> FileSource<U>
     where
         U: Send + 'static,

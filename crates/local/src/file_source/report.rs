@@ -165,9 +165,9 @@ pub(super) fn lost(path: &Path, what: &str) -> Error {
     Error::new(
         ErrorKind::Restore,
         format!(
-            "{} {what} before all batches that hold records of it were in a checkpoint: they cannot be computed again. \
+            "{} {what} before all batches that hold records of it were committed: they cannot be computed. \
              Put the file back as it was, or accept the loss with {SKIP_LOST_FILE}. A file must keep its \
-             lines until a checkpoint holds their batches",
+             lines until their batches are committed",
             path.display()
         ),
     )

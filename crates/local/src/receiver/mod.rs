@@ -219,10 +219,10 @@ impl<R: Receiver<Item = OwnedRecord>, T> ReceiverSource<R, T> {
 
     /// Decodes each record with your function.
     ///
-    /// The function borrows the record, so only what it keeps is copied. It must be deterministic, because records are
-    /// decoded again after a crash. A record for which it returns an error stops the pipeline, unless
-    /// [`skip_malformed`](ReceiverSource::skip_malformed) is set or the program reads malformed records as a second
-    /// stream.
+    /// The function borrows the record, so only what it keeps is copied. It may be called again for
+    /// the records of a batch that has not committed. A record for which it returns an error stops
+    /// the pipeline, unless [`skip_malformed`](ReceiverSource::skip_malformed) is set or the
+    /// program reads malformed records as a second stream.
     pub fn decode<U, E, F>(self, function: F) -> ReceiverSource<R, U>
     where
         U: Send + 'static,

@@ -1,5 +1,6 @@
-//! The files that the program chooses for a batch, besides those in its plan: the initial model, and one in place of a model that fails.
-//! They are logged with the answers of the batch, so a replay needs nothing from the program.
+//! The files that the program chooses for a batch, besides those in its plan: the initial model,
+//! and one in place of a model that fails. They are kept with the answers of the batch, so its next
+//! attempt gets the same ones.
 
 use std::sync::{Arc, Condvar, Mutex, PoisonError, Weak};
 use std::time::Duration;

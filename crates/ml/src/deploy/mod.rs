@@ -195,7 +195,7 @@ impl<M: Deployable> Deploy<M> {
 
     /// Checks a model, and blocks until it is durable. Returns its [version](Versioned::version).
     ///
-    /// The batch whose plan contains the model is the first to use it, for all its records and also in a replay.
+    /// The batch whose plan contains the model is the first to use it, for all its records.
     ///
     /// # Errors
     /// [`ErrorKind::Configuration`] if the file is invalid, does not fit the initial model or the one in use, or has more than 30 MiB.

@@ -1,4 +1,5 @@
-//! Quantiles, with a t-digest. The library's KLL sketch draws random numbers, which a replay could not repeat.
+//! Quantiles, with a t-digest. The library's KLL sketch draws random numbers, so the same input
+//! would give other results.
 
 use datasketches::error::Error as SketchError;
 use datasketches::tdigest::TDigestMut;

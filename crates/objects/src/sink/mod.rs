@@ -344,7 +344,7 @@ where
         if let Ok(millpond_local::FileFormat::Framed(columns)) = self.format.staged() {
             columns.to_vec()
         } else {
-            Vec::new()
+            self.format.name().into()
         }
     }
 
@@ -353,7 +353,10 @@ where
     }
 
     fn idle_until(&self) -> Option<BatchTime> {
-        self.commits.as_ref().map_or(Some(BatchTime::NEVER), Commits::idle_until)
+        // `begin` reports an upload that can never succeed.
+        let shipper = self.started.as_ref().and_then(|started| started.shipper.as_ref());
+        let is_sound = shipper.is_none_or(|shipper| shipper.wait_for_room(u64::MAX, Duration::ZERO).is_ok());
+        self.commits.as_ref().map_or(is_sound.then_some(BatchTime::NEVER), Commits::idle_until)
     }
 
     fn write(&mut self, batch: BatchTime, records: Records) -> Result<()> {

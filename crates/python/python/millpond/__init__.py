@@ -9,7 +9,7 @@ A `StreamingContext` describes a pipeline and runs it. After a crash, even `kill
     lines.flat_map(str.split).running_count("counts").sink("counts-out", mp.FileSink("out"))
     app.run()
 
-Durations are seconds or `timedelta`s. In a cluster, functions must be deterministic, because a restart computes some batches again.
+Durations are seconds or `timedelta`s. A function may run again for a batch that has not committed.
 """
 
 from millpond._codec import pickled, register

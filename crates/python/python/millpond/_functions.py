@@ -33,14 +33,14 @@ def checked(function: Any, operator: str) -> Any:
         raise TypeError(f"{operator} needs a function, but it got {function!r}")
     if inspect.iscoroutinefunction(function) or inspect.isasyncgenfunction(function):
         raise TypeError(
-            f"{operator} cannot take an async function: a replay must get the same answers, which a network "
-            "does not promise. Use map_async, or read the other data as a stream, and join it"
+            f"{operator} cannot take an async function: it calls one record after the other. "
+            "Use map_async, or read the other data as a stream, and join it"
         )
     return function
 
 
 def in_order(results: Iterable[S]) -> Iterable[S]:
-    """The order of a set differs from process to process, and that of a replay must not."""
+    """The order of a set differs from process to process, so its elements are sorted."""
     return sorted(results, key=_millpond.encode) if isinstance(results, set | frozenset) else results
 
 

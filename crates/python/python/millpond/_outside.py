@@ -76,8 +76,8 @@ class Outside(Calling, Generic[T]):
     ) -> DStream[tuple[T, A | CallFailed]]:
         """Awaits `call(request(record))` for each record, and returns the records in order, each with its answer.
 
-        `request` must be deterministic, and `call` need not be. A call may run more than once, but output and state only ever use one
-        answer, and a replay asks nobody. Equal requests of a batch share a call. For calls with effects, use `call_after_commit`.
+        A call may run more than once, but output and state only ever use one answer. Equal requests
+        of a batch share a call. For calls with effects, use `call_after_commit`.
 
         Calls run on the event loop that has awaited `start_async` or entered `async with`, and otherwise on a loop of their own.
         """
@@ -86,7 +86,7 @@ class Outside(Calling, Generic[T]):
         )
 
     def map_recorded(self, name: str, request: Callable[[T], R], answer: Callable[[R], A]) -> DStream[tuple[T, A]]:
-        """Like `map_async`, for a plain function whose result a replay could not compute again, such as a random id or the time."""
+        """Like `map_async`, for a plain function that is called once for each distinct request."""
         return cast("DStream[Any]", self._look_up("map_recorded", name, request, function=checked(answer, "map_recorded")))
 
     def call_after_commit(

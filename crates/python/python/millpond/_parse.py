@@ -95,7 +95,7 @@ def attempt(parse: Parse, value: Any) -> tuple[Any] | Exception:
     try:
         return (parse(value),)
     except Exception as error:
-        # These say nothing about the value, and a replay would not raise them.
+        # These say nothing about the value, and another attempt may not raise them.
         if isinstance(error, MemoryError) or _says_later(error):
             raise
         return error

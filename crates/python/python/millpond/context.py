@@ -290,7 +290,7 @@ class StreamingContext:
         self._settings["taken_over"].append(name)
 
     def accept_changed_program(self) -> None:
-        """Lets a changed pipeline replay the batches that a crashed process has left."""
+        """Accepts a change that the start would refuse. A changed function does not need it."""
         self._settings["accept_changed_program"] = True
 
     def truncate_corrupt_log(self) -> None:

@@ -201,7 +201,7 @@ def _is_standard(file: str) -> bool:
 
 
 def _failed(record: object, error: Exception, origin: str | None) -> Failed:
-    """A replay must give the same output, also after an edit elsewhere in the file or an upgrade of Python."""
+    """The text does not change with an edit elsewhere in the file, or an upgrade of Python."""
     frames = [at for at in traceback.extract_tb(_users_frames(error)) if not _is_standard(at.filename)]
     places = [f'  File "{os.path.basename(at.filename)}", in {at.name}\n    {at.line}' for at in frames]
     headline = re.sub(r" at 0x[0-9a-f]+", "", _headline(error, record)).encode(errors="backslashreplace").decode()

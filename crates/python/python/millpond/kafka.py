@@ -36,7 +36,7 @@ class KafkaSource(Source):
     for brokers that are away.
 
     If the broker no longer has unread records, the pipeline stops; with `on_data_loss="skip"` it counts them and continues.
-    `keep_records_in_log` copies records to the local log, so that a replay does not need the broker. For a compacted topic,
+    `keep_records_in_log` copies records to the local log, so that a recovery does not need the broker. For a compacted topic,
     the source does so by itself. A `Cluster` cannot, and needs the topic setting `min.compaction.lag.ms`.
 
     `assign` names single partitions as `(topic, partition)`. Such pairs are also the keys of a dict of `starting_offsets`. A batch takes
@@ -216,7 +216,7 @@ class Cluster:
 
     `checkpoints` is a URL such as `s3://state/word-count`, or a directory that all processes share. The number of `tasks` is fixed at
     the first start. Kafka's consumer group deals them out, unless `only` names those of this process. Each task has `followers` that
-    compute along and can take over within a second, and `standbys` that only fetch its checkpoints. Other processes name
+    apply its changes and can take over within a second, and `standbys` that only fetch its checkpoints. Other processes name
     `member_address` as the owner of this one's keys. A graceful stop waits up to `handover_timeout` (15 s) for successors and for its
     last uploads. All other uploads of the process share `upload_bytes_per_second` (64 MiB).
 

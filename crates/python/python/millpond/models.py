@@ -29,7 +29,7 @@ class Versioned(Generic[M]):
 
 
 class Deploy(Generic[M]):
-    """A model for `map` and `map_batches`. All records of a batch get the same version, and so does its replay.
+    """A model for `map` and `map_batches`. All records of a batch get the same version.
 
     `file` is a path or the bytes of the model that is used until the first `replace`. `load` makes a model of such bytes, and refuses
     them by an exception. The application stores the file as the state `name`. A `Cluster` announces new versions `through` a topic.

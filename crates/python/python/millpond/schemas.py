@@ -49,7 +49,7 @@ class SchemaFormat:
 class SchemaRegistry:
     """A server with the API of Confluent's Schema Registry. `url` can name several servers of one registry, with commas.
 
-    While it is away, a pipeline that needs it waits. A replay does not need it. `basic_auth` is a user and a password. `bearer_token`
+    While it is away, a pipeline that needs it waits. `basic_auth` is a user and a password. `bearer_token`
     is called for each request. `root_certificate` is a PEM file to trust instead of the system's certificates.
     """
 

@@ -1,5 +1,5 @@
-//! Avro. `apache-avro` parses the schemas. Values are read and written here, because its reader demands that types have the names
-//! of the schema, and its writer puts maps in a random order, which a replay could not repeat.
+//! Avro. `apache-avro` parses the schemas. Values are read and written here, because its reader
+//! demands that types have the names of the schema, and its writer puts maps in a random order.
 
 mod names;
 mod read;

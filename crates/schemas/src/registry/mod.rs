@@ -19,7 +19,7 @@ type Authorization = dyn Fn() -> Result<String, BoxError> + Send + Sync;
 
 /// A server with the API of Confluent's Schema Registry. Constructing it does not connect.
 ///
-/// While the server is away, a pipeline that needs it waits. A replay does not need it.
+/// While the server is away, a pipeline that needs it waits.
 ///
 /// ```
 /// # use millpond::prelude::*;

@@ -1,4 +1,5 @@
-//! Refuses queries that write, that are too large to plan, or that a replay would answer differently.
+//! Refuses queries that write, that are too large to plan, or whose result does not follow from
+//! their input.
 
 use std::ops::ControlFlow;
 

@@ -83,7 +83,7 @@ impl<T: Serialize + DeserializeOwned> Codec<T> {
         self.append(value, Purpose::Value, Trial::Always, out)
     }
 
-    /// Checks and appends a value. The bytes do not depend on the order of hash maps and hash sets, so a replay repeats them.
+    /// Checks and appends a value. The bytes do not depend on the order of hash maps and hash sets.
     ///
     /// # Errors
     /// Like [`check`](Self::check) and [`encode`](super::encode).

@@ -13,7 +13,7 @@ pub(super) type Done = Result<(), Failure>;
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub(super) enum Purpose {
     Value,
-    /// A replay must give the same bytes.
+    /// Equal values must give the same bytes.
     Stable,
     /// Like `Stable`, with the notes on skipped fields that a `Value` has.
     Columns,

@@ -1,4 +1,4 @@
-//! Writes a record so that a replay does not depend on the order of its hash maps.
+//! Writes a record so that its text does not depend on the order of its hash maps.
 //!
 //! A layer between the type and `serde_json` notes where the entries of unordered collections are. They are then sorted
 //! in place by their text.

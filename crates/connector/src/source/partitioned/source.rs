@@ -123,8 +123,8 @@ impl<L: PartitionedLog> PartitionedSource<L> {
 }
 
 impl<L: PartitionedLog, D> PartitionedSource<L, D> {
-    /// Decodes each record with your function. It must be deterministic: after a crash it is called again for the same
-    /// records.
+    /// Decodes each record with your function. It may be called again for the records of a batch
+    /// that has not committed.
     ///
     /// A record for which it returns an error is malformed; see [`skip_malformed`](Self::skip_malformed).
     pub fn decode<F, T, E>(self, function: F) -> PartitionedSource<L, DecodeWith<F, T, E>>

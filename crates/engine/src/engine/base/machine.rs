@@ -19,7 +19,7 @@
 //!   (H10).
 //! - State is frozen between two batches and written only after its batch has committed. It is not frozen again before
 //!   it has been written (H8). Each write is a checkpoint: of everything once per checkpoint interval, of the changes
-//!   whenever a restart would have much to compute again.
+//!   whenever a restart would have many results to apply.
 //! - A batch commits only after its result is durable.
 //! - Any failure that is not retried in place recovers from the newest checkpoint (H10).
 //! - A follower plans, computes and commits nothing. It learns P and C from the owner of its task.

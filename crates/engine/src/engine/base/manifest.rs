@@ -58,7 +58,7 @@ pub(crate) struct Additions {
 }
 
 /// Stored information about a sink.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct SinkState {
     pub(crate) name: String,
     /// The newest batch up to S with output for it. Its cursor is not older.
@@ -140,7 +140,8 @@ impl Manifest {
             runs: bytes.list(Reader::fixed)?,
             sinks: bytes.list(|bytes| {
                 let (name, written, flags) = (bytes.text()?, BatchTime::from_ms(bytes.u64()?), bytes.u8()?);
-                if flags > 3 {
+                // Flag 4 was about digests.
+                if flags > if version < VERSION { 7 } else { 3 } {
                     return Err(bytes.unknown("sink flags", flags));
                 }
                 let remembered = bytes.bytes()?.to_vec();

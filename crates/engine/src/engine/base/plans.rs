@@ -156,6 +156,12 @@ impl Plans {
         self.answered
     }
 
+    /// Returns the newest batch whose answers an earlier release has logged.
+    pub(crate) fn answered_earlier(&self) -> BatchTime {
+        let earlier = self.after_snapshot.iter().take_while(|stored| stored.plan.earlier.is_some());
+        earlier.filter(|stored| !stored.answers.0.is_empty()).last().map(|stored| stored.plan.last).unwrap_or_default()
+    }
+
     pub(crate) fn answer_bytes(&self) -> u64 {
         self.after_snapshot.iter().map(|stored| stored.answers.bytes()).sum()
     }

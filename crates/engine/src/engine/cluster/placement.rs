@@ -48,7 +48,7 @@ pub(super) enum End {
     TakenOver,
     /// Another attempt may succeed.
     Failed,
-    /// The follower has computed other output than the owner, or was too slow.
+    /// The follower has failed for a reason that does not pass, or was too slow.
     CannotFollow,
     /// The task cannot be restored, or needs another version. Another process may be able to continue it.
     Unable,
@@ -259,7 +259,7 @@ impl Case<'_> {
         let due_ms = policy.session_ms.map(|session_ms| session_ms.saturating_mul(ORPHAN_SESSIONS));
         let is_overdue = due_ms.is_some_and(|due_ms| orphaned_for_ms >= due_ms);
         let may_wait = orphaned_for_ms.saturating_sub(due_ms.unwrap_or(0)) < VERSION_WAIT_MS;
-        // Only the version that has committed the batches after the checkpoint can compute them again (CL14).
+        // Another version may refuse the state that this one has left (CL14).
         let needed = roster
             .interrupted_by(number)
             .filter(|version| may_wait && willing().any(|(_, member)| member.version == *version));

@@ -273,7 +273,7 @@ impl Process {
                     self.describe(state);
                 }
             }
-            // A claim is not enough: another version may be unable to replay.
+            // A claim is not enough: another version may refuse the state.
             let progress = |task: &u32| state.roster.owner(*task)?.progress.get(task);
             self.unsaved.retain(|task| progress(task).is_none_or(|progress| progress.lacks_offsets));
             self.report_parked(&state.roster);

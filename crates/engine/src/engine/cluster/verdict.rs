@@ -71,7 +71,7 @@ pub(super) fn of(error: Error, joining: Joining<'_>, circumstances: Circumstance
         (_, Goal::HandOver | Goal::Drop) if cannot_replay && is_about_task => return Ok(End::Unable),
         _ => return Err(error.context(format!("task {task}"))),
     }
-    // The owner may have deleted input that a newer checkpoint does not need.
+    // The owner may have deleted results that a newer checkpoint does not need.
     let may_pass = matches!(error.kind(), ErrorKind::Retry | ErrorKind::Restore);
     Ok(if goal == Goal::Follow && !may_pass { End::CannotFollow } else { End::Failed })
 }

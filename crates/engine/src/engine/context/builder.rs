@@ -94,8 +94,8 @@ impl<C> Builder<C> {
     /// Maximum interval between full checkpoints, a multiple of the batch interval. Default: 10 s, rounded up to such a
     /// multiple.
     ///
-    /// In between, the changes are saved whenever a restart would have much to compute again, so a shorter interval hardly
-    /// speeds up a restart.
+    /// In between, the changes are saved whenever a restart would have many results to apply, so a
+    /// shorter interval hardly speeds up a restart.
     ///
     /// ```
     /// # use millpond::{StreamingContext, minutes};
@@ -283,8 +283,10 @@ impl<C> Builder<C> {
         self
     }
 
-    /// Accepts a changed program although batches must be replayed. The new program recomputes the state; output that
-    /// is already committed stays unchanged.
+    /// Accepts a change of the program that the start would refuse. A changed function does not
+    /// need it. It also lets the start compute committed batches again if their results are
+    /// unusable, which needs their input and deterministic functions. Committed output stays
+    /// unchanged.
     ///
     /// ```
     /// # use millpond::StreamingContext;

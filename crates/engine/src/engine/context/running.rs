@@ -272,7 +272,7 @@ impl Running {
     /// # use millpond::{Result, Running, seconds};
     /// # fn f(running: &Running) -> Result<()> {
     /// let committed = running.progress().committed;
-    /// running.await_checkpoint(committed, seconds(30))?; // a restart does not compute these batches again
+    /// running.await_checkpoint(committed, seconds(30))?; // a restart loads this state
     /// # Ok(())
     /// # }
     /// ```

@@ -10,8 +10,9 @@ impl Builder {
     /// Keeps the log and the checkpoints in an object store, such as `ObjectFiles::at("s3://state/shop")`. The directory becomes a
     /// cache: a process with an empty one continues the application, and shuts the former process out when it opens.
     ///
-    /// A push is acknowledged, and a batch committed, when the store has what a replay needs. The store must have conditional writes,
-    /// and no sink may write to the local disk. An existing directory moves in at its next start.
+    /// A push is acknowledged, and a batch committed, when the store has what a recovery needs. The
+    /// store must have conditional writes, and no sink may write to the local disk. An existing
+    /// directory moves in at its next start.
     ///
     /// ```
     /// # let files = millpond::files::MemoryFiles::new();

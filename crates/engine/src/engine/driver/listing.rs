@@ -36,14 +36,16 @@ impl Driver {
     }
 
     /// Carries out an order to list, with the rows of which a sink refuses one.
-    pub(super) fn list_owed(&mut self, owed: &Owed) {
+    pub(super) fn list_owed(&mut self, all: &[Owed]) {
         self.list(|driver, add| {
-            let (name, mut rows) = (&driver.outputs.sinks[owed.sink].name, 1..);
-            driver.read_owed(owed, |_, records| {
-                for (record, row) in records.iter().zip(&mut rows) {
-                    add(line_of(owed.batch, name, &owed.origin(row), record.key(), record.value()));
-                }
-                Ok(())
+            all.iter().try_for_each(|owed| {
+                let (name, mut rows) = (&driver.outputs.sinks[owed.sink].name, 1..);
+                driver.read_owed(owed, |_, records| {
+                    for (record, row) in records.iter().zip(&mut rows) {
+                        add(line_of(owed.batch, name, &owed.origin(row), record.key(), record.value()));
+                    }
+                    Ok(())
+                })
             })
         });
     }

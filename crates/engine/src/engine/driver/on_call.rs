@@ -5,11 +5,12 @@ use std::time::{Duration, Instant};
 use millpond_connector::clock::Clock;
 use millpond_connector::error::{Error, ErrorKind, Result};
 use millpond_connector::remedy::COMMAND;
-use millpond_connector::source::BlockId;
+use millpond_connector::source::{BlockId, MalformedRecord};
 use millpond_connector::time::BatchTime;
 
 use super::Driver;
 use super::search::Suspect;
+use crate::answers::Answers;
 use crate::engine::task::probation::partitions;
 use crate::orders::{self, GivenOrder, Order};
 use crate::rdd::Skipped;
@@ -95,6 +96,30 @@ impl Driver {
         self.on_call.open.iter().filter_map(wanted).collect()
     }
 
+    /// Keeps a row that a sink will not get, until a batch has committed it as a dead letter.
+    pub(super) fn post_letter(&mut self, sink: &str, letter: MalformedRecord) -> Result<()> {
+        let task = self.resources.storage.as_ref().filter(|_| self.resources.control.process.is_some());
+        let order = Order::Skip { source: sink.into(), record: letter.origin.clone() };
+        let mut given = order.given(task.map(|storage| storage.task.number), Vec::new())?;
+        given.letter = Some(letter);
+        self.store_order(&given)?;
+        self.on_call.open.push(given);
+        Ok(())
+    }
+
+    /// Adds the posted letters that no batch has yet to the answers of one.
+    pub(super) fn add_letters(&self, batch: BatchTime, answers: &mut Answers) {
+        for given in self.on_call.open.iter().filter(|given| given.outcome.is_none()) {
+            let (Order::Skip { source, .. }, Some(record)) = (&given.order, given.letter.clone()) else { continue };
+            let letter =
+                Skipped { strand: (source.clone(), batch, 0), index: 0, record, order: Some(given.id.clone()) };
+            let is_here = Skipped::all_in(answers).unwrap_or_default().iter().any(|other| other.order == letter.order);
+            if !is_here && self.skipped_for(given, BatchTime::NEVER).is_empty() {
+                answers.0.push(letter.section().expect("a dead letter has only texts and bytes"));
+            }
+        }
+    }
+
     pub(super) fn all_orders(&self) -> Result<Vec<GivenOrder>> {
         let mut all = orders::read(self.state.directory.path())?;
         all.extend(self.resources.control.lock().orders.iter().cloned());
@@ -121,6 +146,7 @@ impl Driver {
             let is_due = !self.has_expired(&given) && given.sought_after.is_none_or(|after| after >= planned);
             let is_sink = |name: &str| self.outputs.sinks.iter().any(|sink| *sink.name == *name);
             let outcome = match &given.order {
+                _ if given.letter.is_some() => Ok(()),
                 Order::Seek { source, partition, to } if is_due => self.inputs.seek(source, partition.as_deref(), *to),
                 Order::Skip { source, .. } if is_due && !outside.obeys(source) && !is_sink(source) => {
                     self.inputs.find(source).map(drop)
@@ -184,7 +210,7 @@ impl Driver {
     }
 
     pub(super) fn has_expired(&self, given: &GivenOrder) -> bool {
-        given.sought_after.is_none() && self.clock.clock.wall_ms() > given.given_ms.saturating_add(orders::VALID_MS)
+        !given.has_begun() && self.clock.clock.wall_ms() > given.given_ms.saturating_add(orders::VALID_MS)
     }
 
     pub(super) fn store_order(&self, given: &GivenOrder) -> Result<()> {
@@ -208,6 +234,7 @@ impl Driver {
     pub(super) fn settle_orders(&mut self, committed: BatchTime) {
         for mut given in std::mem::take(&mut self.on_call.open) {
             given.outcome = given.outcome.take().or_else(|| self.outcome_of(&given, committed));
+            given.letter.take_if(|_| given.outcome.is_some());
             match given.outcome.is_some().then(|| self.store_order(&given)) {
                 Some(Ok(())) => {
                     tracing::warn!("{}", millpond_connector::printable::lines(&given));
@@ -228,7 +255,7 @@ impl Driver {
         }
         for mut given in open {
             if !self.skipped_for(&given, committed).is_empty() {
-                given.outcome = self.outcome_of(&given, committed);
+                (given.outcome, given.letter) = (self.outcome_of(&given, committed), None);
                 self.close_with(given)?;
             }
         }

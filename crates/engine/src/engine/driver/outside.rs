@@ -99,10 +99,10 @@ impl Drop for Contacts {
 }
 
 impl Driver {
-    /// Returns the newest batch that a sink may have. Without cursors, that is each batch with logged answers.
+    /// Returns the newest batch that a sink may have. Without cursors, that is each batch whose answers an earlier release has logged.
     pub(super) fn fixed_until(&self) -> BatchTime {
-        let known = self.outputs.replayed(self.machine.committed);
-        known.max(if self.has_cursors() { self.contacts.given } else { self.journal.plans.answered() })
+        let known = self.outputs.replayed(self.machine.committed).max(self.journal.manifest.batch);
+        known.max(if self.has_cursors() { self.contacts.given } else { self.journal.plans.answered_earlier() })
     }
 
     pub(super) fn is_fixed(&self, batch: BatchTime) -> bool {
@@ -114,8 +114,13 @@ impl Driver {
     }
 
     pub(super) fn answers(&self, batch: BatchTime) -> Answers {
-        let unlogged = self.contacts.unlogged.get(&batch).filter(|_| !self.is_fixed(batch)).cloned();
-        unlogged.unwrap_or_else(|| self.journal.plans.answers(batch))
+        if self.is_fixed(batch) {
+            return self.journal.plans.answers(batch);
+        }
+        let mut answers =
+            self.contacts.unlogged.get(&batch).cloned().unwrap_or_else(|| self.journal.plans.answers(batch));
+        self.add_letters(batch, &mut answers);
+        answers
     }
 
     /// Returns what the operators need to know about a batch.

@@ -76,7 +76,7 @@ impl Driver {
         let has_given = !can_move
             && stored.0.keys().any(|name| name.ends_with(".answers"))
             && stored.0.keys().all(|name| stored.kind_of(name) != Some("sink"));
-        self.contacts.given = if has_given { self.journal.plans.answered() } else { BatchTime::default() };
+        self.contacts.given = if has_given { self.journal.plans.answered_earlier() } else { BatchTime::default() };
         let replayed = replayed.max(self.contacts.given);
         let fingerprint = &self.journal.replaying_program(can_move || has_given);
         self.contacts.added =
@@ -93,7 +93,8 @@ impl Driver {
             || !undone.is_empty()
             || self.alone.as_ref().is_some_and(Alone::moves_in)
         {
-            self.check_removed(saved, committed, &undone)?;
+            self.check_removed_operators(&undone)?;
+            self.check_removed_sinks(committed)?;
             // Publish a checkpoint for the new program before its first batch runs (H12).
             let mut manifest = self.manifest_for_new_program();
             if replayed > snapshot && (self.logs_results() || !self.contacts.added.is_empty()) {
@@ -137,6 +138,7 @@ impl Driver {
         unplanned: &[(BlockId, String)],
         is_copy: bool,
     ) -> Result<Result<()>> {
+        self.check_removed_sinks(self.journal.manifest.batch)?;
         let settled = self.deliver_results(is_copy)?;
         let applied = opened.and_then(|()| self.apply_results(settled));
         if settled > self.journal.manifest.batch {
@@ -295,15 +297,24 @@ impl Driver {
         self.journal.plans.iter().filter(|plan| plan.last > batch).count() as u64
     }
 
-    /// Refuses operators and sinks that are in the checkpoint but not in the program, unless the user confirmed their
-    /// removal.
-    fn check_removed(&self, saved: BatchTime, committed: BatchTime, undone: &[String]) -> Result<()> {
+    /// Refuses operators that are in the checkpoint but not in the program, unless the user confirmed their removal.
+    fn check_removed_operators(&self, undone: &[String]) -> Result<()> {
         let store = self.state.store()?;
         for operator in store.unopened_operators() {
             fit::check_removable(&operator, &self.settings, undone, &self.state.directory.name())?;
             store.remove_operator(&operator.name)?;
         }
+        Ok(())
+    }
+
+    /// Does the same for sinks that may lack output: that of a result, or of the batches up to `replayed`.
+    fn check_removed_sinks(&self, replayed: BatchTime) -> Result<()> {
         let manifest = &self.journal.manifest;
+        let newest = self.journal.plans.results().next_back().map(|(_, sealed)| sealed);
+        let owed = |name: &str| {
+            let logged = newest.map(|sealed| (sealed.output(name).written, sealed.seal.delivered));
+            logged.filter(|(written, delivered)| written > delivered).map_or(replayed, |of| of.0.max(replayed))
+        };
         // No confirmation is needed for a sink that an earlier start already lacked.
         let was_there = |sink: &&SinkState| manifest.fingerprint.0.contains_key(&sink.name);
         let is_gone = |sink: &&SinkState| self.outputs.sinks.iter().all(|present| *present.name != *sink.name);
@@ -316,8 +327,8 @@ impl Driver {
         {
             let loss = if self.state.directory.has_staged_output(name)? {
                 format!("has not uploaded the committed output in {}", self.state.directory.sink_path(name).display())
-            } else if committed > saved {
-                format!("may not have committed up to {committed}")
+            } else if owed(name) > manifest.batch {
+                format!("may not have committed up to {}", owed(name))
             } else {
                 continue;
             };

@@ -12,7 +12,7 @@ use millpond_connector::time::BatchTime;
 
 use super::Driver;
 use crate::answers::{Answers, Kind};
-use crate::engine::base::manifest::{Manifest, SourceState};
+use crate::engine::base::manifest::{Manifest, SinkState, SourceState};
 use crate::engine::base::results::{OpenResult, Output, Seal, Sealed, Section};
 use crate::engine::task::role;
 
@@ -181,6 +181,10 @@ impl Driver {
             |name: &String| SourceState { name: name.clone(), positions: earlier.positions_after(name, applied()) };
         manifest.sources = names.into_iter().map(state).collect();
         for (sink, remembered) in self.outputs.sinks.iter().zip(self.outputs.committer.remembered()) {
+            // A savepoint and a rescaled task begin without entries.
+            if manifest.sink(&sink.name).is_none() && earlier.fingerprint.0.contains_key(&*sink.name) {
+                manifest.sinks.push(SinkState { name: sink.name.to_string(), ..SinkState::default() });
+            }
             let Some(kept) = manifest.sinks.iter_mut().find(|kept| *kept.name == *sink.name) else { continue };
             // The program of the checkpoint has introduced its sinks before its first batch.
             if !kept.absent || earlier.fingerprint.0.contains_key(&kept.name) {

@@ -25,7 +25,7 @@ pub(super) const LIMIT: Duration = Duration::from_secs(300);
 /// Maximum number of findings of which all pairs are tried.
 const PAIRED_RECORDS: usize = 10;
 /// Maximum length of the error in a dead letter.
-const REASON_CHARS: usize = 4000;
+pub(super) const REASON_CHARS: usize = 4000;
 
 /// A batch that has failed.
 #[derive(Clone, Copy, PartialEq, Eq)]

@@ -39,7 +39,7 @@ pub(crate) struct Outputs {
 pub(crate) struct SinkInfo {
     pub(crate) name: Arc<str>,
     pub(crate) description: String,
-    /// A hash of its description and its encoding.
+    /// A hash of [`Sink::encoding`](millpond_connector::sink::Sink::encoding).
     pub(crate) encoding: u64,
     pub(crate) guarantee: Guarantee,
     /// See [`Sink::transaction`](millpond_connector::sink::Sink::transaction).
@@ -82,7 +82,7 @@ impl SinkInfo {
             kept.is_some_and(|kept| kept.introduced) || introduced.iter().any(|name| **name == *entry.name);
         let info = SinkInfo {
             name: entry.name.clone(),
-            encoding: xxhash_rust::xxh3::xxh3_64(&[description.as_bytes(), &encoding].concat()),
+            encoding: xxhash_rust::xxh3::xxh3_64(&encoding),
             description,
             guarantee,
             checks_in_commit,
@@ -172,8 +172,12 @@ impl Outputs {
     pub(crate) fn is_logged(&self, sink: usize, batch: BatchTime) -> bool {
         let own = &self.sinks[sink];
         let first = (0..self.sinks.len()).min_by_key(|number| self.rank(*number)).unwrap_or(sink);
-        let is_first = first == sink || own.transaction.is_some() && own.transaction == self.sinks[first].transaction;
-        own.is_to_commit(batch) && !(is_first && own.is_transactional())
+        own.is_to_commit(batch) && !(self.commit_together(first, sink) && own.is_transactional())
+    }
+
+    pub(crate) fn commit_together(&self, one: usize, other: usize) -> bool {
+        let transaction = self.sinks[one].transaction;
+        one == other || transaction.is_some() && transaction == self.sinks[other].transaction
     }
 
     /// Returns the logged output that the sinks without transactions get with the commit of the batches in a range.

@@ -21,7 +21,7 @@ pub(crate) struct Entry {
     pub(crate) took_ms: u64,
     /// Whether the process recovered from an error, instead of starting.
     pub(crate) recovered: bool,
-    /// Planned batches after the newest checkpoint, which were computed again.
+    /// Planned batches after the newest checkpoint, which were applied or computed.
     pub(crate) replayed_batches: u64,
     /// Why it was necessary. It has no content of records.
     pub(crate) why: String,

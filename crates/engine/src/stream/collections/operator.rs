@@ -21,9 +21,9 @@ use crate::stream::state::{
 impl<'g, K: Key, V: Send + 'static> DStream<'g, (K, V)> {
     /// Calls `f(batch time, key, value, collection)` for each record, in record order per key, and puts out all that it returns.
     ///
-    /// The type of the last argument chooses a [`Map`](super::Map), a [`SortedMap`](super::SortedMap) or a [`List`](super::List). It can
-    /// be larger than memory. `name` identifies it in checkpoints, and [`schema`](Self::schema) migrates its values. The function must be
-    /// deterministic.
+    /// The type of the last argument chooses a [`Map`](super::Map), a
+    /// [`SortedMap`](super::SortedMap) or a [`List`](super::List). It can be larger than memory.
+    /// `name` identifies it in checkpoints, and [`schema`](Self::schema) migrates its values.
     ///
     /// ```
     /// # use millpond::{collections::Map, prelude::*};

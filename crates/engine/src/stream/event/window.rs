@@ -126,7 +126,8 @@ impl<'g, K: Key, V: Send + 'static> Windowed<'g, K, V> {
     /// Reduces the values of each key and window to one. A window's result is put out once, when the watermark has passed its end.
     /// Its time is the last millisecond of the window.
     ///
-    /// `name` identifies the state in the checkpoint. The function must be associative, commutative and deterministic.
+    /// `name` identifies the state in the checkpoint. The function must be associative and
+    /// commutative.
     ///
     /// ```
     /// # use millpond::{event::EventStream, prelude::*};

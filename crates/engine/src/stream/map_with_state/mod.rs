@@ -33,8 +33,8 @@ impl<'g, K: Key, V: Send + 'static> DStream<'g, (K, V)> {
     /// the values it returns. Only keys with records are visited, and state that `f` neither updates nor removes stays
     /// unchanged.
     ///
-    /// `name` identifies the state in the checkpoint, so do not change it when you edit the code around it. The
-    /// function must be deterministic. The value is an `Option` because [`timeout`](DStream::timeout) calls `f` without
+    /// `name` identifies the state in the checkpoint, so do not change it when you edit the code
+    /// around it. The value is an `Option` because [`timeout`](DStream::timeout) calls `f` without
     /// one.
     ///
     /// You can call [`timeout`](DStream::timeout), [`initial_state`](DStream::initial_state),

@@ -1,6 +1,7 @@
-//! `answer`: the result for a request is logged with its batch, and is state for as long as its id is remembered.
+//! `answer`: the result for a request is state for as long as its id is remembered.
 //!
-//! A handler is a reader without a cursor. The log takes that part: a replay has to arrive at the answers that were given.
+//! A handler is a reader without a cursor. The log takes that part: an answer leaves only after the
+//! result of its batch is committed.
 
 use std::collections::{HashMap, HashSet};
 use std::sync::Arc;

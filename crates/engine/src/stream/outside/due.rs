@@ -1,5 +1,6 @@
-//! Calls that no input of their batch causes: timers, timeouts, and what a watermark or a slide releases. A search leaves them out
-//! like records. They are known by their key and time, because a replay may make them in another order.
+//! Calls that no input of their batch causes: timers, timeouts, and what a watermark or a slide
+//! releases. A search leaves them out like records. They are known by their key and time, because
+//! another attempt may make them in another order.
 
 use std::collections::HashMap;
 use std::sync::{Arc, PoisonError};

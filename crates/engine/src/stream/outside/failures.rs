@@ -17,6 +17,7 @@ impl<'g> Graph<'g> {
     ///
     /// It covers a panic or an error of a decoder, a function or an encoder, except one of the kind `Retry`, and a record that a
     /// transactional sink refuses before its commit. Each record comes exactly once, with its origin and the error, and changes no state.
+    /// If another sink has committed the batch already, the state stays, and the refused row itself comes with the next batch.
     /// A timer, a timeout or a window that fails comes here in the same way, and so does all that an order leaves out.
     ///
     /// To find a record, the engine computes its batch about twenty more times. The context still stops if more than `at_most` records of

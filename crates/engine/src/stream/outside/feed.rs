@@ -15,7 +15,8 @@ use crate::stream::DStream;
 
 /// The committed records of a stream, for any number of subscribers in this process. Connect it with [`DStream::publish`].
 ///
-/// A subscriber gets a record at most once, and none of a replay. Use a sink for records that must not be missed.
+/// A subscriber gets a record at most once, and a crash can cost it some. Use a sink for records
+/// that must not be missed.
 pub struct Feed<T>(Arc<Mutex<Subscribers<T>>>);
 
 struct Subscribers<T> {

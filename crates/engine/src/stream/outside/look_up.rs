@@ -1,4 +1,5 @@
-//! `map_async` and `map_recorded`: answers from outside, which are logged before their batch commits.
+//! `map_async` and `map_recorded`: answers from outside, which are kept for the next attempt of
+//! their batch.
 
 use std::sync::Arc;
 
@@ -20,8 +21,8 @@ use crate::stream::{BatchRun, DStream};
 impl<'g, T: Send + 'static> DStream<'g, T> {
     /// Looks something up for each record, and pairs the record with the answer. The order of the records stays.
     ///
-    /// `request` must be deterministic, and `call` need not be. A call may run more than once, but output and state only ever use one
-    /// answer: it is logged before its batch commits, and a replay asks nobody. Equal requests of a batch share a call. For calls that
+    /// A call may run more than once, but output and state only ever use one answer, and a
+    /// committed batch makes no call again. Equal requests of a batch share a call. For calls that
     /// change something, use [`call_after_commit`](Self::call_after_commit).
     ///
     /// A batch waits for its slowest call. The result is an error only if you set [`Calls::retry_for`].
@@ -64,7 +65,8 @@ impl<'g, T: Send + 'static> DStream<'g, T> {
         self.with_answers(name, "map_async", request, Box::new(ask), Ok)
     }
 
-    /// Pairs each record with a value that a replay could not compute again, such as a random id or the time.
+    /// Pairs each record with the value that a function returns for its request, such as a random
+    /// id.
     ///
     /// This is [`map_async`](Self::map_async) for a function that does not wait. It is called on one thread, once for each distinct
     /// request of a batch.
@@ -157,7 +159,8 @@ struct LookUp<R> {
     ask: Box<Ask<R>>,
 }
 
-/// The results of a batch. Even their first use decodes them, so that it cannot differ from a replay.
+/// The results of a batch. Even their first use decodes them, so that it cannot differ from a later
+/// one.
 #[derive(Default)]
 struct Table {
     /// Each with the shape of its answers.

@@ -1,4 +1,5 @@
-//! Drops the state of a key by an order. It is recorded like a skipped record, so a replay drops it in the same batch.
+//! Drops the state of a key by an order. It is recorded like a skipped record, so each attempt of
+//! the batch drops it.
 
 use std::any::Any;
 use std::sync::{Arc, PoisonError};

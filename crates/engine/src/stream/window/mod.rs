@@ -172,8 +172,9 @@ impl<'g, K: Key + Clone, V: Value> DStream<'g, (K, V)> {
         run::stream(self.reduce_for(&place, each), place, work).in_scope(scope)
     }
 
-    /// As [`reduce_by_key_and_window_incremental`](DStream::reduce_by_key_and_window_incremental) for a function that has no inverse, like the maximum. A key is
-    /// in the output while a batch of the window has it. The function must be associative and deterministic; older values come first.
+    /// As [`reduce_by_key_and_window_incremental`](DStream::reduce_by_key_and_window_incremental)
+    /// for a function that has no inverse, like the maximum. A key is in the output while a batch
+    /// of the window has it. The function must be associative; older values come first.
     ///
     /// A slide costs what enters and leaves here too, but for one in each length of the window, which costs the window.
     ///

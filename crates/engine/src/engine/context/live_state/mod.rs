@@ -240,10 +240,11 @@ impl<K: Key, V: Value> LiveState<K, V> {
     /// ```
     ///
     /// # Errors
-    /// [`Retry`](ErrorKind::Retry) if there is no answer within the [`timeout`](LiveState::timeout), or if 10,000 questions
-    /// are waiting. [`Stopped`](ErrorKind::Stopped), or the error that stopped the context.
-    /// [`Configuration`](ErrorKind::Configuration) in a function of the pipeline, because a replay would get another answer. Read
-    /// errors.
+    /// [`Retry`](ErrorKind::Retry) if there is no answer within the
+    /// [`timeout`](LiveState::timeout), or if 10,000 questions are waiting.
+    /// [`Stopped`](ErrorKind::Stopped), or the error that stopped the context.
+    /// [`Configuration`](ErrorKind::Configuration) in a function of the pipeline, because the read
+    /// would wait for its own batch. Read errors.
     pub fn get<Q: Serialize + ?Sized>(&self, key: &Q) -> Result<Option<V>>
     where
         K: Borrow<Q>,
@@ -348,7 +349,8 @@ impl<K: Key, V: Value> LiveState<K, V> {
         Scan::new(self.operator.clone(), self.reads.clone(), self.links.directory.clone())
     }
 
-    /// Refuses a forked process, and a function of the pipeline: the answer would wait for its batch, and a replay would get another.
+    /// Refuses a forked process, and a function of the pipeline: the answer would wait for its
+    /// batch.
     fn check_caller(&self) -> Result<()> {
         self.links.process.check()?;
         match guard::here() {

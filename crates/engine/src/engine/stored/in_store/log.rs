@@ -36,7 +36,7 @@ pub(crate) struct StoreLog {
 
 struct Shared {
     objects: Objects,
-    /// Has copies of the objects, so that a replay needs no requests.
+    /// Has copies of the objects, so that a recovery needs no requests.
     cache: PathBuf,
     state: Mutex<State>,
 }

@@ -204,7 +204,13 @@ impl<'a> Opening<'a> {
         rules::check_manifest(&root, &manifest, &self.settings.application, manifest.interval_ms)?;
         let earlier = fit::check_program(&stored.manifest, parts, self.settings, self.path)?;
         let changes = parts.fingerprint.within(&earlier).difference(&earlier);
-        if record.committed > BatchTime::default() || changes.is_empty() || self.settings.accept_changed_program {
+        // Only the batches of an earlier release are computed again.
+        let has_results = manifest.parser.is_some() && !self.settings.replays;
+        if has_results
+            || record.committed > BatchTime::default()
+            || changes.is_empty()
+            || self.settings.accept_changed_program
+        {
             return Ok(Some(manifest));
         }
         Err(Error::configuration(format!(
