@@ -168,7 +168,6 @@ pub fn needs_broker(pipeline: Pipeline) -> bool {
         | Pipeline::PersistedFiles
         | Pipeline::Spool
         | Pipeline::TwoFileSinks
-        | Pipeline::FloatSums
         | Pipeline::Postgres
         | Pipeline::S3
         | Pipeline::Hdfs
@@ -212,20 +211,18 @@ pub fn is_possible(fault: &Fault, pipeline: Pipeline) -> bool {
             matches!(pipeline, Pipeline::Spool | Pipeline::Receivers | Pipeline::Ledger)
         }
         // The other pipelines have different names.
-        ("program-changed", _) => {
-            !matches!(
-                pipeline,
-                Pipeline::KafkaCopy
-                    | Pipeline::KafkaWindow
-                    | Pipeline::KafkaRandom
-                    | Pipeline::KafkaEvents
-                    | Pipeline::Ledger
-                    | Pipeline::Postgres
-                    | Pipeline::Mqtt
-                    | Pipeline::Flume
-                    | Pipeline::Kinesis
-            ) && (kafka || pipeline != Pipeline::FloatSums)
-        }
+        ("program-changed", _) => !matches!(
+            pipeline,
+            Pipeline::KafkaCopy
+                | Pipeline::KafkaWindow
+                | Pipeline::KafkaRandom
+                | Pipeline::KafkaEvents
+                | Pipeline::Ledger
+                | Pipeline::Postgres
+                | Pipeline::Mqtt
+                | Pipeline::Flume
+                | Pipeline::Kinesis
+        ),
         (_, Needs::Process) => true,
         (_, Needs::Kafka | Needs::Broker | Needs::Proxy) => kafka,
     }

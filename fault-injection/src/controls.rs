@@ -49,8 +49,6 @@ pub enum Scenario {
     Checkpoints,
     /// SIGKILL after the log was truncated, with a corrupt newest manifest.
     Cleaning,
-    /// Replay of floating-point sums.
-    FloatSums,
     /// SIGKILL of a receiver whose sender discards acknowledged records.
     Receiver,
     /// Power failure, which destroys all unsynced data.
@@ -73,7 +71,6 @@ pub const RULES: &[Rule] = &[
     Rule { name: "break-manifest-before-files", scenario: Scenario::Checkpoints },
     Rule { name: "break-hash-seeded", scenario: Scenario::Checkpoints },
     Rule { name: "break-log-cleaned-early", scenario: Scenario::Cleaning },
-    Rule { name: "break-map-order", scenario: Scenario::FloatSums },
     Rule { name: "break-acknowledged-before-sync", scenario: Scenario::Receiver },
     Rule { name: "break-log-skip-sync", scenario: Scenario::PowerLost },
     Rule { name: "break-directory-not-synced", scenario: Scenario::PowerLost },
@@ -100,7 +97,6 @@ impl Scenario {
             Scenario::AfterCommits => after_commits(rule, seed),
             Scenario::Checkpoints => checkpoints(rule, seed),
             Scenario::Cleaning => cleaning(rule, seed),
-            Scenario::FloatSums => float_sums(rule, seed),
             Scenario::Receiver => receiver(rule, seed),
             Scenario::PowerLost => power_lost(rule, seed),
             Scenario::OpenTransactions | Scenario::LateCommit | Scenario::LostAnswer | Scenario::Frozen => {
@@ -211,20 +207,6 @@ fn cleaning(rule: &str, seed: u64) -> Result<()> {
         fs::write(newest, "")?;
     }
     lineage.finish(&mut world)
-}
-
-fn float_sums(rule: &str, seed: u64) -> Result<()> {
-    let (mut world, mut lineage) = files(Pipeline::FloatSums, rule, seed)?;
-    // Batches with many partitions, all of which are replayed.
-    lineage.setup_mut().batch_limit_bytes = 2000;
-    lineage.setup_mut().checkpoint_every = 1_000_000;
-    lineage.setup_mut().saves_changes = false;
-    lineage.setup_mut().replays = true;
-    for _ in 0..4 {
-        // A digest that does not match stops the process with an error.
-        kill_at(&mut lineage, &mut world, Point::new("after-commit", 3), "")?;
-    }
-    Ok(())
 }
 
 fn receiver(rule: &str, seed: u64) -> Result<()> {

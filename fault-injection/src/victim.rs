@@ -129,8 +129,6 @@ pub enum Pipeline {
     PersistedFiles,
     /// Word count from files to two file sinks.
     TwoFileSinks,
-    /// Floating-point sums by key from files to files. The results depend on the order of additions.
-    FloatSums,
     /// Word count from Kafka to Kafka.
     KafkaCount,
     /// Copy from Kafka to Kafka that numbers the records of each key.

@@ -43,6 +43,7 @@ fn process() {
     let Ok(arguments) = env::var(ARGUMENTS) else { return };
     let ([mode, application, place, brokers, input, output, database], point, passes): ([String; 7], String, u64) =
         serde_json::from_str(&arguments).unwrap();
+    tracing_subscriber::fmt().with_max_level(tracing::Level::WARN).with_writer(std::io::stderr).init();
     let passed = AtomicU64::new(0);
     let die = move || {
         if passed.fetch_add(1, Ordering::Relaxed) == passes {

@@ -391,6 +391,11 @@ fn a_directory_with_other_state_is_not_replaced() {
     other.check(4);
 }
 
+/// Returns whether a record of a task log belongs to a result, by its version.
+pub(crate) fn is_result(record: &[u8]) -> bool {
+    record.starts_with(&6_u32.to_le_bytes())
+}
+
 /// A sink on another server, which looks at the task log whenever it commits.
 struct Witness {
     log: MemoryTasks,
@@ -431,8 +436,8 @@ impl Sink for Witness {
 
     fn commit(&mut self) -> Result<()> {
         let mut records = 0;
-        self.log.log(&Task::only(APPLICATION)).read(&mut |position, _| {
-            records = position + 1;
+        self.log.log(&Task::only(APPLICATION)).read(&mut |_, record| {
+            records += u64::from(!is_result(record));
             Ok(())
         })?;
         self.seen.lock().expect("nobody panicked").push(records);

@@ -192,15 +192,13 @@ fn a_task_that_cannot_be_restored_is_parked_alone_until_its_objects_are_back() {
 }
 
 #[test]
-fn a_task_waits_for_the_version_that_was_killed_and_then_moves_on() {
+fn another_version_continues_the_tasks_of_one_that_was_killed() {
     for version in ["2", "more"] {
         let mut sums = Sums::new();
         let old = sums.start("one", "1");
         sums.add(&[0, 1]);
         old.stop().expect("it stops");
         let new = sums.start("two", version);
-        (0..2).for_each(|task| await_parked(&new, task, "gave other output"));
-        sums.round("three", "1");
         sums.add(&[0, 1]);
         new.stop_gracefully().expect("it has not ended");
     }

@@ -259,7 +259,7 @@ fn h27_a_directory_whose_creation_was_cut_short_is_completed() {
 }
 
 #[test]
-fn for_each_rdd_and_print_run_in_order_and_again_for_what_is_replayed() {
+fn for_each_rdd_and_print_run_in_order_and_not_again_for_what_is_committed() {
     let bench = Bench::new();
     let queue = queue_of(vec![vec![1_i64, 2], vec![3]]);
     let seen = Arc::new(std::sync::Mutex::new(Vec::new()));
@@ -279,8 +279,7 @@ fn for_each_rdd_and_print_run_in_order_and_again_for_what_is_replayed() {
     let running = open().and_then(StreamingContext::start).expect("it recovers");
     bench.tick(&running);
     let seen = seen.lock().expect("no panic").clone();
-    // There is no sink with a cursor, so this is at-least-once.
-    assert_eq!(seen, [(1000, vec![1, 2]), (1000, vec![1, 2]), (2000, vec![3])]);
+    assert_eq!(seen, [(1000, vec![1, 2]), (2000, vec![3])]);
 }
 
 #[test]

@@ -10,6 +10,7 @@ mod cluster_log;
 mod cluster_store;
 mod console;
 mod crashes;
+mod decisions;
 mod deployments;
 mod edges;
 mod event_align;

@@ -139,30 +139,6 @@ fn h3_a_sink_that_lost_its_cursor_is_refused() {
 }
 
 #[test]
-fn a_pipeline_that_is_not_deterministic_is_found_in_a_replay() {
-    let bench = Bench::replaying();
-    let queue = queue_of(vec![vec![1_i64], vec![2]]);
-    let random = Arc::new(AtomicU64::new(0));
-    let open = || {
-        let random = random.clone();
-        bench.builder().open(|graph| {
-            let stream = graph.source("in", source(&queue)).map(move |n| (n, random.fetch_add(1, Ordering::Relaxed)));
-            stream.sink("out", bench.collection.sink());
-            Ok(())
-        })
-    };
-    let running = open().and_then(StreamingContext::start).expect("it starts");
-    (0..2).for_each(|_| bench.tick(&running));
-    running.stop().expect("it stops");
-    let error = open()
-        .and_then(StreamingContext::start)
-        .and_then(|running| running.await_termination())
-        .expect_err("the digest does not meet");
-    assert_eq!(error.kind(), ErrorKind::Restore);
-    assert!(error.to_string().contains("not deterministic") && error.to_string().contains("`out`"), "{error}");
-}
-
-#[test]
 fn h12_a_changed_program_that_must_replay_needs_a_graceful_stop_or_the_operators_word() {
     let bench = Bench::replaying();
     let queue = queue_of(vec![vec![1_i64], vec![2]]);

@@ -8,14 +8,16 @@ use std::time::Duration;
 
 use millpond::files::MemoryFiles;
 use millpond::orders::Order;
-use millpond::sink::{Cursor, Encoded, Guarantee, Json, Records, Sink, SinkStart, SourcePositions};
-use millpond::source::{PartitionedSource, Queue, requests};
-use millpond::stream::{State, Values};
-use millpond::{BatchTime, Builder, Error, ErrorKind, Result, Running, StateBackend, minutes, seconds};
+use millpond::source::{PartitionedSource, Queue};
+use millpond::stream::Values;
+use millpond::{BatchTime, Builder, Running, StateBackend, minutes, seconds};
 use millpond_connector::cluster::{ClusterStorage, MemoryTasks};
 use millpond_test_support::in_own_process;
-use millpond_testkit::CollectingSink;
 
+use crate::decisions::{
+    Target, nc6_no_sink_has_an_attempt_of_which_the_second_has_refused_a_row,
+    nc11_answers_that_were_given_while_the_only_sink_was_away_hold_after_a_kill,
+};
 use crate::support::*;
 use crate::task_times::Clicks;
 
@@ -299,237 +301,27 @@ fn a_key_is_forgotten_once_if_the_process_dies_between_two_sinks() {
     assert_eq!(bench.outputs::<u64>("second", 3), [[5], [7], [8]]);
 }
 
-/// A sink that needs no batch without output, and whose target can be away or refuse a row.
-struct Picky {
-    sink: CollectingSink,
-    target: Arc<Target>,
-}
-
-#[derive(Default)]
-struct Target {
-    is_away: AtomicBool,
-    refuses_13: AtomicBool,
-    has_no_transactions: bool,
-}
-
-impl Target {
-    fn sink(self: &Arc<Self>, bench: &Bench) -> Encoded<Picky, Json> {
-        Encoded(Picky { sink: bench.collection.sink(), target: self.clone() }, Json)
-    }
-}
-
-impl Sink for Picky {
-    fn guarantee(&self) -> Guarantee {
-        if self.target.has_no_transactions { Guarantee::IdempotentByBatch } else { Guarantee::Transactional }
-    }
-    fn describe(&self) -> String {
-        "a picky target".into()
-    }
-    fn idle_until(&self) -> Option<BatchTime> {
-        Some(BatchTime::NEVER)
-    }
-    fn read_cursor(&mut self, start: &SinkStart) -> Result<Option<Cursor>> {
-        self.sink.read_cursor(start)
-    }
-    fn fence(&mut self, start: &SinkStart) -> Result<Option<Cursor>> {
-        self.sink.fence(start)
-    }
-    fn begin(&mut self, batch: BatchTime, positions: &[SourcePositions]) -> Result<()> {
-        match self.target.is_away.load(SeqCst) {
-            true => Err(Error::new(ErrorKind::Retry, "the target is away")),
-            false => self.sink.begin(batch, positions),
-        }
-    }
-    fn write(&mut self, batch: BatchTime, records: Records) -> Result<()> {
-        match self.target.refuses_13.load(SeqCst) && records.iter().any(|record| record.value() == Some(b"13")) {
-            true => Err(Error::new(ErrorKind::Program, "the target refuses a row")),
-            false => self.sink.write(batch, records),
-        }
-    }
-    fn prepare(&mut self, cursor: &Cursor) -> Result<()> {
-        self.sink.prepare(cursor)
-    }
-    fn commit(&mut self) -> Result<()> {
-        self.sink.commit()
-    }
-    fn abort(&mut self) -> Result<()> {
-        self.sink.abort()
-    }
-}
-
-/// Copies one batch with the numbers 11 to 15 to a first sink, and to a picky one.
-struct Copy {
-    bench: Bench,
-    queue: Queue<u64>,
-    target: Arc<Target>,
-    has_dead_letters: bool,
-}
-
-impl Copy {
-    fn new(target: Target) -> Self {
-        let queue = queue_of(vec![(11..=15).collect()]);
-        Copy { bench: Bench::new(), queue, target: target.into(), has_dead_letters: false }
-    }
-
-    fn start(&self, added: u64) -> Result<Running> {
-        let context = self.bench.builder().recovery_attempts(0).open(|graph| {
-            let numbers = graph.source("in", source(&self.queue)).map(move |number| number + added);
-            numbers.clone().sink("first", self.bench.collection.sink());
-            numbers.sink("second", self.target.sink(&self.bench));
-            if self.has_dead_letters {
-                let letters = graph.dead_letters(1).map(|letter| (letter.origin, letter.value, letter.reason));
-                letters.sink("dead", self.bench.collection.sink());
-            }
+#[test]
+fn h13_sums_of_floating_point_numbers_are_the_same_whatever_the_number_of_threads() {
+    let sums = [1, 8, 3].map(|threads| {
+        let (bench, queue) = (Bench::new(), queue_of(vec![Vec::from_iter(0..2000_u32)]));
+        let context = bench.builder().threads(threads).open(|graph| {
+            let numbers = graph.source("in", source(&queue)).repartition(16);
+            let sums = numbers.map(|number| (number % 21, f64::from(number).sqrt())).reduce_by_key(|a, b| a + b);
+            sums.map_values(f64::to_bits).sink("out", bench.collection.sink());
             Ok(())
         });
-        context?.start()
-    }
-
-    /// Returns the error of the batch.
-    fn fail(&self) -> String {
-        let running = self.start(0).unwrap();
-        self.bench.clock.advance(seconds(1));
-        running.await_termination_for(LIMIT).unwrap_err().to_string()
-    }
-
-    /// Starts a program that adds 10, and returns what both sinks have then.
-    fn correct(&self) -> [Vec<u64>; 2] {
-        let running = self.start(10).unwrap();
-        running.await_committed(BatchTime::from_ms(1000), LIMIT).unwrap();
-        running.stop_gracefully().unwrap();
-        ["first", "second"].map(|sink| sorted(self.bench.outputs(sink, 1)).concat())
-    }
-
-    /// Leaves the second sink behind, and lets it refuse a row from then on.
-    fn refused_after_the_decision() -> Self {
-        Copy::new(Target::default()).left_behind()
-    }
-
-    fn left_behind(self) -> Self {
-        self.start(0).unwrap().stop().unwrap();
-        self.bench.collection.fail_next_commit("second");
-        self.fail();
-        self.target.refuses_13.store(true, SeqCst);
-        self
-    }
-}
-
-#[test]
-fn nc6_no_sink_has_an_attempt_of_which_the_second_has_refused_a_row() {
-    let copy = Copy::new(Target { refuses_13: true.into(), ..Target::default() });
-    assert!(copy.fail().contains("refuses a row"));
-    assert_eq!(copy.correct(), [[21, 22, 23, 24, 25]; 2]);
-}
-
-#[test]
-fn a_row_that_is_refused_after_the_decision_is_named_and_needs_a_repair_or_an_order() {
-    let by_name = Order::Skip { source: "second".into(), record: "1000/3".into() };
-    for order in [None, Some(by_name), Some(Order::SkipFailing { at_most: 1 })] {
-        let copy = Copy::refused_after_the_decision();
-        let pond = copy.bench.directory.path().join("pond");
-        Order::Records.give(&pond).unwrap();
-        let error = copy.start(10).unwrap_err().to_string();
-        assert!(error.contains(&format!("`millpond skip {} second 1000/3`", pond.display())), "{error}");
-        let listed = std::fs::read_to_string(pond.join(millpond::orders::RECORDS_FILE)).unwrap();
-        assert!(listed.lines().any(|line| line.contains(r#""1000/3""#) && line.contains(r#""13""#)), "{listed}");
-        let left = Vec::from_iter((11..=15).filter(|number| order.is_none() || *number != 13));
-        match order {
-            Some(order) => drop(order.give(&pond).unwrap()),
-            None => copy.target.refuses_13.store(false, SeqCst),
-        }
-        assert_eq!(copy.correct(), [Vec::from_iter(11..=15), left]);
-        assert!(millpond::orders::list(&pond).unwrap().iter().all(|given| given.outcome.is_some()));
-    }
-}
-
-#[test]
-fn a_row_that_is_refused_after_the_decision_becomes_one_dead_letter_however_the_process_dies() {
-    for dies_at in [None, Some("second"), Some("first"), Some("dead")] {
-        let copy = Copy { has_dead_letters: true, ..Copy::new(Target::default()) }.left_behind();
-        if let Some(sink) = dies_at {
-            copy.bench.collection.fail_next_commit(sink);
-            // The second sink commits during the start.
-            if let Ok(running) = copy.start(0) {
-                copy.bench.clock.advance(seconds(1));
-                running.await_termination_for(LIMIT).unwrap_err();
-            }
-        }
-        for _ in 0..2 {
-            let running = copy.start(0).unwrap();
-            copy.bench.tick(&running);
-            running.stop().unwrap();
-        }
-        assert_eq!(sorted(copy.bench.outputs::<u64>("second", 1)), [[11, 12, 14, 15]]);
-        let letters = copy.bench.outputs::<(String, Vec<u8>, String)>("dead", 4).concat();
-        assert_eq!(Vec::from_iter(letters.iter().map(|of| (&*of.0, &*of.1))), [("1000/3", &b"13"[..])], "{dies_at:?}");
-        assert!(letters[0].2.contains("refuses a row"));
-        let orders = millpond::orders::list(copy.bench.directory.path().join("pond")).unwrap();
-        assert!(orders.iter().all(|given| given.outcome.is_some()));
-    }
-}
-
-#[test]
-fn a_sink_without_transactions_sees_only_the_attempt_that_counts() {
-    let copy = Copy::new(Target { has_no_transactions: true, refuses_13: true.into(), ..Target::default() });
-    copy.start(0).unwrap().stop().unwrap();
-    copy.bench.collection.fail_next_commit("first");
-    assert!(!copy.fail().contains("refuses a row"));
-    assert_eq!(copy.correct(), [[21, 22, 23, 24, 25]; 2]);
-}
-
-#[test]
-fn logged_output_does_not_go_to_another_target() {
-    let copy = Copy::refused_after_the_decision();
-    let start = |builder: Builder| {
-        let context = builder.open(|graph| {
-            let numbers = graph.source("in", source(&copy.queue)).map(|number| number);
-            ["first", "second"].iter().for_each(|name| numbers.clone().sink(name, copy.bench.collection.sink()));
-            Ok(())
-        });
-        context?.start()
-    };
-    let error = start(copy.bench.builder()).unwrap_err().to_string();
-    assert!(error.contains("another target or format") && error.contains("accept_changed_program"), "{error}");
-    start(copy.bench.builder().accept_changed_program()).unwrap().stop_gracefully().unwrap();
-    assert_eq!(sorted(copy.bench.outputs::<u64>("second", 1)), [[11, 12, 13, 14, 15]]);
-}
-
-#[test]
-fn nc11_answers_that_were_given_while_the_only_sink_was_away_hold_after_a_kill() {
-    let (bench, target) = (Bench::new(), Arc::new(Target::default()));
-    let start = || {
-        let (asker, asked) = requests::<u64, u64>(minutes(60));
-        let builder = millpond::StreamingContext::builder("credits").directory(bench.directory.path().join("pond"));
-        let context =
-            builder.batch_interval(millpond::milliseconds(5)).checkpoint_interval(minutes(60)).open(|graph| {
-                let draw = |_, _: &(), request: Option<(String, u64)>, _: &mut State<'_, ()>| {
-                    Some((request?.0, RandomState::new().hash_one(())))
-                };
-                graph
-                    .source("in", asked)
-                    .map(|request| ((), request))
-                    .map_with_state("draws", draw)
-                    .answer("in", &asker);
-                graph.source("invoices", source(&Queue::<u64>::new())).sink("out", target.sink(&bench));
-                Ok(())
-            });
-        (context.unwrap().start().unwrap(), asker)
-    };
-    let answers = [true, false].map(|is_away| {
-        target.is_away.store(false, SeqCst);
-        let (running, asker) = start();
-        target.is_away.store(is_away, SeqCst);
-        let answers = ["a", "b", "c"].map(|id| asker.ask(id, 0, LIMIT).wait().unwrap());
-        running.stop().unwrap();
-        answers
+        bench.tick(&context.unwrap().start().unwrap());
+        sorted(bench.outputs::<(u32, u64)>("out", 1)).concat()
     });
-    assert_eq!(answers[0], answers[1]);
+    assert!(sums.iter().all(|other| other.len() == 21 && *other == sums[0]));
 }
 
 /// The control of NC1 is in the simulation, that of NC8 in the chaos suite, and that of NC10 beside its fixtures.
 #[test]
 fn each_control_makes_its_case_fail() {
-    let cases: [(&str, fn()); 9] = [
+    let cases: [(&str, fn()); 10] = [
+        ("break-map-order", h13_sums_of_floating_point_numbers_are_the_same_whatever_the_number_of_threads),
         ("break-result-computed-again", nc2_a_cluster_that_loses_its_machine_between_two_sinks_runs_no_function_again),
         ("break-result-not-logged", nc2_a_sink_that_lags_gets_the_logged_output_on_another_disk_and_no_function_runs),
         ("break-void-result-applied", nc3_a_sealed_result_that_no_sink_has_committed_is_void),

@@ -12,6 +12,7 @@ use millpond_connector::cluster::{ClusterStorage, MemberSettings};
 use millpond_engine::testing::TestHooks;
 use millpond_testkit::{Collection, ManualClock};
 
+use crate::cluster::is_result;
 use crate::support::{Bench, LIMIT, until};
 use crate::tasks::{TASKS, WordCount, await_shares};
 
@@ -181,7 +182,7 @@ fn an_owner_continues_after_the_late_fence_of_a_process_that_has_lost_the_task()
 }
 
 #[test]
-fn cl14_another_program_gets_a_last_checkpoint_even_if_it_claims_the_same_version() {
+fn cl14_another_version_is_a_standby_and_no_copy_calls_a_function() {
     for (program_version, follows) in [(Some("new".to_owned()), false), (None, true)] {
         let (mut words, out) = (WordCount::new(), Collection::new());
         let (one, _) = copying(&words, &out, member("one"), UNSAVED);
@@ -189,8 +190,10 @@ fn cl14_another_program_gets_a_last_checkpoint_even_if_it_claims_the_same_versio
         await_copied(&out, 100);
         let (two, calls) =
             copying(&words, &out, MemberSettings { followers: 1, program_version, ..member("two") }, "!");
-        until("a standby instead of a follower", || one.status().tasks[0].standbys == ["two"]);
-        assert_eq!(calls.swap(0, Ordering::Relaxed) > 0, follows);
+        until("a copy", || {
+            let task = &one.status().tasks[0];
+            (task.followers.len(), task.standbys.len()) == if follows { (1, 0) } else { (0, 1) }
+        });
         one.stop_gracefully().expect("it stops");
         words.write(10);
         await_copied(&out, 110);
@@ -411,7 +414,7 @@ fn a_stop_waits_for_a_task_that_is_slow_to_start() {
 }
 
 #[test]
-fn cl8_a_copy_is_fetched_again_if_the_owner_has_deleted_its_shuffled_records() {
+fn cl8_a_copy_needs_no_shuffled_records_that_the_owner_has_deleted() {
     let (bench, mut words) = (Bench::new(), WordCount::new());
     words.write(2_000);
     let storage = ClusterStorage { count: 2, ..words.storage.clone() }.of_task("conformance", 0);
@@ -445,16 +448,13 @@ fn cl8_a_copy_is_fetched_again_if_the_owner_has_deleted_its_shuffled_records() {
     [6, 8].into_iter().for_each(upload);
     until("the deletion of the plans up to batch 4", || {
         let mut records = 0;
-        let counted = storage.log.read(&mut |_, _| {
-            records += 1;
+        let counted = storage.log.read(&mut |_, record| {
+            records += u64::from(!is_result(record));
             Ok(())
         });
         counted.is_ok() && records == 4
     });
     one.stop().expect("it stops");
 
-    let continues = |two: StreamingContext| two.start()?.stop_gracefully();
-    let error = continues(two).expect_err("it cannot compute the batches 3 and 4");
-    assert_eq!(error.kind(), ErrorKind::Retry, "{error}");
-    open("two").and_then(continues).expect("it has fetched a newer checkpoint");
+    two.start().and_then(|two| two.stop_gracefully()).expect("it has the results of the batches 3 and 4");
 }

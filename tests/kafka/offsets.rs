@@ -79,15 +79,12 @@ fn lose_the_topic(replays: bool) {
     let brokers = KafkaBroker::shared().bootstrap_servers();
     let (input, app, place) = (topic(1), unique_name("app"), tempfile::tempdir().expect("a directory"));
     let collection = Collection::new();
-    let start = |lost: DataLoss, accept: bool| {
-        let mut builder = StreamingContext::builder(&app)
+    let start = |lost: DataLoss| {
+        let builder = StreamingContext::builder(&app)
             .directory(place.path().join("pond"))
             .batch_interval(milliseconds(50))
             .checkpoint_interval(milliseconds(3_600_000))
             .test_hooks(millpond_engine::testing::TestHooks { replays, ..Default::default() });
-        if accept {
-            builder = builder.accept_changed_program();
-        }
         let context = builder.open(|graph| {
             let source = KafkaSource::subscribe(brokers, [&input]).on_data_loss(lost);
             graph.source("texts", source.utf8()).sink_value("out", collection.sink(), String::clone);
@@ -104,7 +101,7 @@ fn lose_the_topic(replays: bool) {
         let record = Outgoing::value(text).partition(0);
         Producer::new(brokers).expect("a producer").produce(&input, [record]).expect("produced");
     };
-    let running = start(DataLoss::Stop, false).expect("it starts");
+    let running = start(DataLoss::Stop).expect("it starts");
     produce("old");
     eventually("the first output", || (seen() == ["old"]).then_some(()));
     running.stop().expect("it stops, as killed");
@@ -117,17 +114,13 @@ fn lose_the_topic(replays: bool) {
         Ok(running) => running.await_termination_for(LIMIT).expect_err("an error").to_string(),
     };
     // The old topic may have had further records.
-    let text = why(start(DataLoss::Stop, false));
+    let text = why(start(DataLoss::Stop));
     assert!(text.contains("on_data_loss(DataLoss::Skip)"), "{text}");
-    if replays {
-        let text = why(start(DataLoss::Skip, false));
-        assert!(text.contains("accept_changed_program()"), "{text}");
-    }
-    let running = start(DataLoss::Skip, replays).expect("it starts");
+    let running = start(DataLoss::Skip).expect("it starts");
     eventually("output of the new topic", || (seen() == ["old", "new"]).then_some(()));
     running.stop_gracefully().expect("it stops");
-    // From then on, neither setting is needed.
-    start(DataLoss::Stop, false).expect("it starts").stop_gracefully().expect("it stops");
+    // From then on, the setting is not needed.
+    start(DataLoss::Stop).expect("it starts").stop_gracefully().expect("it stops");
 }
 
 #[test]

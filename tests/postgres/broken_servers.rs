@@ -125,8 +125,8 @@ fn a_replica_takes_over_with_all_rows_and_one_that_was_behind_is_refused() {
     wait_until(LIMIT, "a checkpoint", checkpoint).unwrap();
     drop(servers.remove(0));
     servers[0].query("postgres", "SELECT pg_promote()").unwrap();
-    // The next batch finds out, although it has no rows.
-    let error = writer.running.await_termination().unwrap_err();
+    push(&writer, 200..201);
+    let error = writer.running.await_termination_for(LIMIT).unwrap_err();
     assert!(error.to_string().contains("has lost output that it had committed"), "{error}");
 }
 
@@ -147,7 +147,7 @@ fn a_database_that_has_forgotten_commits_is_refused() {
     .unwrap();
     let forget = "UPDATE millpond_cursors SET cursor = decode('OLD', 'hex'), epoch = epoch + 1; DELETE FROM out WHERE value >= 10";
     database.query(&forget.replace("OLD", &old));
-    // The next batch finds out, although it has no rows.
-    let error = writer.running.await_termination().unwrap_err();
+    push(&writer, 200..201);
+    let error = writer.running.await_termination_for(LIMIT).unwrap_err();
     assert!(error.to_string().contains("has lost output that it had committed"), "{error}");
 }

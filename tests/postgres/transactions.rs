@@ -74,3 +74,33 @@ fn the_position_in_the_database_says_how_far_the_table_is() {
     let asked = "SELECT application, sink, now() - batch < interval '10 minutes' FROM millpond_cursors";
     assert_eq!(database.query(asked), "writer\tout\tt\n");
 }
+
+#[test]
+fn tables_that_lag_behind_another_sink_get_their_logged_rows_in_one_transaction() {
+    let database = Database::with(
+        "CREATE TABLE parents (id bigint PRIMARY KEY); CREATE TABLE children (id bigint REFERENCES parents DEFERRABLE INITIALLY DEFERRED)",
+    );
+    let (place, collection) = (TempDir::new().unwrap(), millpond_testkit::Collection::new());
+    let clock = std::sync::Arc::new(millpond_testkit::ManualClock::at_ms(0));
+    let start = || {
+        let builder = StreamingContext::builder("family").directory(place.path()).recovery_attempts(0);
+        let builder = builder.clock(clock.clone());
+        let opened = builder.open_with(|graph| {
+            let (pusher, source) = channel::<u64>();
+            let ids = graph.source("ids", source);
+            ["first", "second"].iter().for_each(|name| ids.clone().sink(name, collection.sink()));
+            ["children", "parents"].iter().for_each(|table| ids.clone().sink(table, database.sink(table)));
+            Ok(pusher)
+        });
+        opened.map(|(context, pusher)| (context.start().unwrap(), pusher)).unwrap()
+    };
+    let (running, pusher) = start();
+    let rows = "SELECT (SELECT count(*) FROM parents), (SELECT count(*) FROM children)";
+    collection.fail_next_commit("second");
+    pusher.push_blocking(7).unwrap();
+    clock.advance(seconds(1));
+    running.await_termination().unwrap_err();
+    assert_eq!(database.query(rows), "0\t0\n");
+    start().0.stop_gracefully().unwrap();
+    assert_eq!(database.query(rows), "1\t1\n");
+}

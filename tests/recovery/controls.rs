@@ -56,6 +56,7 @@ fn every_negative_control_is_caught_by_some_scenario() {
         "break-void-result-applied",
         "break-results-end-at-cursor",
         "break-bucket-refilled",
+        "break-map-order",
         "break-commit-before-upload",
         "break-spilled-rows-left-out",
         "break-earlier-plans-skipped",

@@ -108,21 +108,6 @@ fn h12_a_changed_program_killed_before_its_first_checkpoint_is_not_locked_out() 
 }
 
 #[test]
-fn h13_sums_of_floating_point_numbers_are_the_same_in_a_replay_whatever_the_number_of_threads() {
-    let mut world = Files::new(Pipeline::FloatSums, 55).unwrap();
-    let mut lineage = Lineage::new(world.setup());
-    lineage.setup_mut().replays = true;
-    // Batches with many partitions, all of which are replayed.
-    lineage.setup_mut().batch_limit_bytes = 2000;
-    lineage.setup_mut().checkpoint_every = 1_000_000;
-    for threads in [1, 8, 3, 1, 2] {
-        lineage.setup_mut().threads = threads;
-        // A digest that does not match would stop the process with an error before this point.
-        kill_at(&mut lineage, &mut world, Point { name: "after-commit", hit: 3 }, "").unwrap();
-    }
-}
-
-#[test]
 fn h13_the_number_of_partitions_is_fixed_at_creation() {
     let mut world = Files::new(Pipeline::Files, 56).unwrap();
     let mut lineage = Lineage::new(world.setup());

@@ -54,7 +54,7 @@ fn replay(subject: Subject, seed: u64) {
 
 #[test]
 fn simulated_clusters_come_through_every_episode_and_replay_exactly() {
-    in_own_process(|| (0..10).for_each(|seed| replay(Subject::Cluster, seed)));
+    in_own_process(|| (0..10).chain([406]).for_each(|seed| replay(Subject::Cluster, seed)));
 }
 
 #[test]

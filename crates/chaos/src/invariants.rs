@@ -71,24 +71,26 @@ pub fn check_cursors(invariants: &Invariants<'_>) -> Result<()> {
         return Err(Finding::new(format!("{}: {}", directory.display(), found.problems.join("; "))));
     }
     let (s, p) = (found.snapshot, found.planned);
-    let in_order = |who: &str, c: BatchTime| match s <= c && c <= p {
+    let in_order = |who: &str, least: BatchTime, c: BatchTime| match least <= c && c <= p {
         true => Ok(()),
         false => Err(Finding::new(format!(
             "cursors out of order: {who} has committed {c}, the checkpoint is at {s}, the log at {p}"
         ))),
     };
-    in_order("according to the directory, the slowest sink", found.committed.batch)?;
+    in_order("according to the directory, the slowest sink", s, found.committed.batch)?;
     let Some((broker, topic, _)) = invariants.kafka else { return Ok(()) };
+    // A commit leaves out the sinks for which it has no output.
+    let written = |name: &str| found.sinks.iter().find(|sink| sink.name == name).map_or(s, |sink| sink.written);
     // Readers see an acknowledged commit only after its markers are written, shortly afterwards.
-    let behind = |cursors: &BTreeMap<String, BatchTime>| cursors.values().any(|c| *c < s);
+    let behind = |cursors: &BTreeMap<String, BatchTime>| cursors.iter().any(|(sink, c)| *c < written(sink));
     let mut newest = BTreeMap::new();
     let _ = wait_until(MARKERS_LIMIT, "the cursors", || {
         newest = cursors(broker, topic)?;
         Ok((!behind(&newest)).then_some(()))
     });
-    newest
-        .into_iter()
-        .try_for_each(|(sink, c)| in_order(&format!("according to its cursor at the broker, sink `{sink}`"), c))
+    newest.into_iter().try_for_each(|(sink, c)| {
+        in_order(&format!("according to its cursor at the broker, sink `{sink}`"), written(&sink), c)
+    })
 }
 
 /// Returns the newest cursor of each sink in a cursor topic.

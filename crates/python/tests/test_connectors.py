@@ -209,7 +209,7 @@ def kafka_clients(program):
     return count
 
 
-def test_state_without_a_sink_is_followed_on_many_partitions_and_idle_tasks_have_few_clients(brokers, start):
+def test_state_without_a_sink_is_followed_on_many_partitions_and_idle_tasks_have_few_clients(brokers, start, tmp_path):
     create(brokers, "followed-in", partitions=32)
     program = MEMBER.replace("tasks=1, only=range(1)", "tasks=2, only=range(2), followers=1").replace("counts.sink", "#")
     owner = start(program, brokers, "followed", "owner")
@@ -217,23 +217,15 @@ def test_state_without_a_sink_is_followed_on_many_partitions_and_idle_tasks_have
     owner.says("saw a."), owner.says("saw b.")
     follower, producer = start(program, brokers, "followed", "follower"), Producer({"bootstrap.servers": brokers})
 
-    def follows_all():
-        """The follower never sees the records that are in the checkpoint from which it starts."""
-        unseen = [partition for partition in range(32) if f"saw probe {partition}." not in follower.said()]
-        for partition in unseen:
-            producer.produce("followed-in", f"probe {partition}", partition=partition)
-        assert producer.flush(60) == 0
-        return not unseen
-
-    follower.until("a record of each partition", follows_all)
+    follower.until("its copies", lambda: len(list(tmp_path.glob("follower/task-*/checkpoints"))) == 2)
     for round in range(5):
         for partition in range(32):
             producer.produce("followed-in", str(round), partition=partition)
         assert producer.flush(60) == 0
-        follower.until("the records", lambda: follower.said().count(f"saw {round}.") >= 32)  # noqa: B023
-    # Four for each process. An owner has a producer and a consumer for each source, and an idle follower only the producer.
+        owner.until("the records", lambda: owner.said().count(f"saw {round}.") >= 32)  # noqa: B023
+    # Four for each process. An owner has a producer and a consumer for each source, and a follower only the producer.
     owner.until("fewer clients", lambda: kafka_clients(owner) + kafka_clients(follower) <= 2 * 4 + 2 * 3 + 2 * 1)
-    assert "caught up" not in follower.said()
+    assert "caught up" not in follower.said() and "saw " not in follower.said()
 
 
 @pytest.mark.parametrize("way_out", ["corrected", "command", "method"])
@@ -258,7 +250,7 @@ def test_a_parked_task_continues(brokers, start, tmp_path, way_out):
     assert process.until("the count", Reader(brokers, f"{way_out}-out").read) == [(b"bad", b"1")]
 
 
-def test_a_cluster_gets_past_deleted_input_as_its_error_advises(brokers, start):
+def test_a_cluster_needs_no_committed_input(brokers, start):
     create(brokers, "trimmed-in", "trimmed-out", partitions=1)
     reader, old = Reader(brokers, "trimmed-out"), start(MEMBER, brokers, "trimmed", "old")
     for count in (b"1", b"2"):
@@ -268,13 +260,8 @@ def test_a_cluster_gets_past_deleted_input_as_its_error_advises(brokers, start):
     admin = AdminClient({"bootstrap.servers": brokers})
     for deleted in admin.delete_records([TopicPartition("trimmed-in", 0, 2)]).values():
         deleted.result()
-    refused = start(MEMBER, brokers, "trimmed", "new")
-    refused.says('on_data_loss="skip"; retention.ms')
-    refused.end(signal.SIGKILL)
-    assert "keep_records_in_log" not in refused.said()
-    advised = MEMBER.replace('-in")', '-in", on_data_loss="skip")').replace("app.run", "app.accept_changed_program(); app.run")
-    produce(brokers, "trimmed-in", ["next"])
-    start(advised, brokers, "trimmed", "new").until("a count", lambda: (b"next", b"1") in reader.read())
+    produce(brokers, "trimmed-in", ["gone"])
+    start(MEMBER, brokers, "trimmed", "new").until("a count", lambda: (b"gone", b"3") in reader.read())
 
 
 def test_a_co_partitioned_topic_needs_no_shuffle_and_is_read_from_when_the_cluster_is_ready(brokers, tmp_path):

@@ -70,9 +70,8 @@ def push_and_skip(build, store, first):
     command("skip", "pond", refused["source"], refused["origin"])
 
 
-def skip_and_accept(build, store, first):
-    push_and_skip(build, store, first)
-    command(*re.search(r"`[^`]*millpond (accept [^`]*)`", refusal(build, store, first))[1].split())
+def skip_as_named(build, store, first):
+    command(*re.search(r"`[^`]*millpond (skip [^`]*)`", refusal(build, store, first, ("bob", "-1")))[1].split())
 
 
 def test_the_sink_commits_before_those_that_can_take_their_output_back(tmp_path):
@@ -83,7 +82,7 @@ def test_the_sink_commits_before_those_that_can_take_their_output_back(tmp_path)
 
 
 @pytest.mark.parametrize("has_call", [False, True])
-def test_what_another_sink_has_committed_is_skipped_if_that_is_accepted(has_call):
+def test_what_another_sink_has_committed_is_skipped_for_the_sink_that_refuses_it(has_call):
     store, other = Checked(), Store()
     first = mp.TransactionalSink(lambda: other)
 
@@ -92,16 +91,15 @@ def test_what_another_sink_has_committed_is_skipped_if_that_is_accepted(has_call
 
     def build(_, pairs):
         outcomes = pairs.call_after_commit("charges", charge) if has_call else pairs
-        return outcomes.map(lambda pair: ["failed" if isinstance(pair[1], mp.CallFailed) else pair[1]])
+        return outcomes.map(lambda pair: [pair[1]])
 
-    skip_and_accept(build, store, first)
-    expected = has_call * [["failed"]] + [["7"]]
-    assert run(build, store, len(expected), ("ada", "7"), first=first) == expected
-    assert run(build, store, len(expected) + 1, ("ada", "8"), first=first) == [*expected, ["8"]]
+    skip_as_named(build, store, first)
+    assert run(build, store, 1, ("ada", "7"), first=first) == [["7"]]
+    assert run(build, store, 2, ("ada", "8"), first=first) == [["7"], ["8"]]
     assert other.records == [["-1"], ["7"], ["8"]]
 
 
-def test_a_record_that_is_skipped_although_another_sink_has_it_makes_no_call():
+def test_a_row_that_is_skipped_for_one_sink_keeps_its_call():
     store, other, calls = Checked(), Store(), []
     first = mp.TransactionalSink(lambda: other)
 
@@ -112,8 +110,8 @@ def test_a_record_that_is_skipped_although_another_sink_has_it_makes_no_call():
         pairs.call_after_commit("charges", charge).sink("charged", mp.FileSink("charged"))
         return pairs
 
-    skip_and_accept(build, store, first)
-    assert (run(build, store, 1, ("bob", "7"), first=first), calls) == ([("bob", "7")], ["7"])
+    skip_as_named(build, store, first)
+    assert (run(build, store, 1, ("bob", "7"), first=first), sorted(set(calls))) == ([("bob", "7")], ["-1", "7"])
 
 
 @dataclass

@@ -207,12 +207,10 @@ def test_the_ways_out_that_errors_name_work_with_both_commands(brokers, start, t
     program = start(SHARES, brokers, name, MILLPOND_FAILPOINTS="manifest-written=sleep(60000)")
     program.until("a commit", lambda: len(reader.read()) == 8)
     program.end(signal.SIGKILL)
-    # Only a cluster computes the committed batch again.
-    accepted = [order(fails(78, WHOLE="200")[1])] if name == "ordered-task" else []
     produce(brokers, f"{name}-in", ["5"])
     puts_out([40], WHOLE="200")
     outcomes = re.findall(r"\. (Skipped 1|Done)", order(f"orders {place}"))
-    assert outcomes == ["Skipped 1", *["Done"] * 3, "Skipped 1", *["Done"] * len(accepted)]
+    assert outcomes == ["Skipped 1", *["Done"] * 3, "Skipped 1"]
 
 
 @pytest.fixture

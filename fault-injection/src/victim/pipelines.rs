@@ -37,18 +37,6 @@ pub(super) fn describe(setup: &Setup, graph: &Graph<'_>) -> millpond::Result<Opt
             counts.clone().sink_records("out", FileSink::text(&setup.output), encode_count);
             counts.sink_records("second", FileSink::text(&setup.second_output), encode_count);
         }
-        Pipeline::FloatSums => {
-            // Many partitions per batch, because the result depends on the order in which their sums are added.
-            files(setup, graph)
-                .repartition(5)
-                .flat_map(|line| line.split_whitespace().map(String::from).collect::<Vec<_>>())
-                .map(|word| (word.len(), 0.1 * word.bytes().map(f64::from).sum::<f64>()))
-                .reduce_by_key(|a, b| a + b)
-                .update_active_by_key("sums", |new, sum| Some(sum.unwrap_or(0.0) + new.sum()))
-                .sink_key_value("out", FileSink::text(&setup.output), |(length, sum)| {
-                    (length.to_string(), format!("{:016x}", sum.to_bits()))
-                });
-        }
         Pipeline::Spool => {
             let lines = graph.source(setup.called("lines"), ReceiverSource::new(Spool::of(&setup.input)));
             count(setup, lines).sink_records("out", FileSink::text(&setup.output), encode_count);

@@ -131,28 +131,6 @@ fn wrong_limits_and_a_runtime_that_has_shut_down_are_errors_and_no_answers() {
 }
 
 #[test]
-fn a_replay_with_other_requests_stops_without_a_call() {
-    for (name, has_sink) in [("`risk`", true), ("`charge`", true), ("`charge`", false)] {
-        let (bench, server) = (Bench::replaying(), Server::default());
-        let pipeline = |pairs: Pairs<'_>, more| {
-            let pairs = pairs.map(move |(key, value)| (key, value + more));
-            let units = if name == "`risk`" {
-                server.look_up(pairs, "risk", calls()).map(drop)
-            } else {
-                server.charge(pairs, calls()).map(drop)
-            };
-            if has_sink { units.sink("out", bench.collection.sink()) } else { units.discard() }
-        };
-        Life::start(&bench, &|pairs| pipeline(pairs, 0)).batch(&[(1, 7)]);
-        assert_has(
-            &error_at_start(&bench, &|pairs| pipeline(pairs, 1)),
-            &["other requests for", name, "millpond accept"],
-        );
-        assert!(server.requests().iter().all(|request| request.starts_with('7')));
-    }
-}
-
-#[test]
 fn an_effect_is_sent_only_after_its_commit_and_keeps_its_id_and_its_order_through_crashes() {
     let (bench, server) = (Bench::new(), Server::default());
     let pipeline = |pairs: Pairs<'_>| server.charge(pairs, calls()).sink("out", bench.collection.sink());

@@ -120,6 +120,11 @@ impl Sink for Probe {
         (!self.lock().needs_every_batch).then_some(BatchTime::NEVER)
     }
 
+    /// It sees each batch that is computed, also one without output.
+    fn would_publish(&self, _: &[SourcePositions]) -> bool {
+        true
+    }
+
     fn read_cursor(&mut self, _: &SinkStart) -> Result<Option<Cursor>> {
         Ok(self.lock().cursor.clone())
     }

@@ -52,7 +52,7 @@ fn an_uncommitted_plan_of_an_earlier_release_is_planned_again() {
 }
 
 #[test]
-fn a_committed_plan_of_an_earlier_release_is_replayed_without_its_output() {
+fn a_plan_of_an_earlier_release_is_computed_once() {
     let collection = Collection::new();
     let pipeline = |pairs: Pairs<'_>, refused: u64| {
         // A function with effects keeps the plan from being withdrawn.
@@ -62,17 +62,9 @@ fn a_committed_plan_of_an_earlier_release_is_replayed_without_its_output() {
             if *sum == refused { Err("a new check") } else { Ok(()) }
         });
     };
-    let (bench, earlier) = with_an_earlier_plan(&|pairs| pipeline(pairs, 0));
-    let manifests =
-        || std::fs::read_dir(pond(&bench).join("checkpoints/manifests")).unwrap().map(|entry| entry.unwrap().path());
-    let first = manifests().min().unwrap();
+    let (bench, _) = with_an_earlier_plan(&|pairs| pipeline(pairs, 0));
     for (refused, value) in [(0, 4), (3, 8), (3, 16)] {
-        let life = Life::with(&bench, |builder| builder.retained_checkpoints(9), &|pairs| pipeline(pairs, refused));
-        life.batch(&[(1, value)]);
-        until("a checkpoint after the replay", || life.running.progress().snapshot >= earlier);
-        drop(life);
-        // As if it had been killed before that checkpoint.
-        manifests().filter(|path| *path != first).for_each(|path| std::fs::remove_file(path).unwrap());
+        Life::start(&bench, &|pairs| pipeline(pairs, refused)).batch(&[(1, value)]);
     }
     assert_eq!(output::<u64>(&collection, "out"), [1, 3, 7, 15, 31]);
 }

@@ -18,6 +18,7 @@ use millpond_connector::inspect::Inspect;
 use millpond_connector::log::BatchPlan;
 use millpond_connector::sink::Cursor;
 use millpond_connector::source::PartitionPosition;
+use millpond_connector::time::BatchTime;
 
 /// For each sink of the manifest, its own cursor if it can be read locally.
 pub(super) type Cursors = Vec<Option<Result<Option<Cursor>>>>;
@@ -157,6 +158,7 @@ fn sinks(
             Some(Ok(Some(cursor))) => Some(cursor.batch),
             _ => None,
         },
+        written: sink.written,
         remembered: sink.remembered.clone(),
     });
     // Before its first checkpoint, a sink is only listed in the note.
@@ -165,6 +167,7 @@ fn sinks(
         name: name.clone(),
         description: description.clone(),
         committed: None,
+        written: BatchTime::default(),
         remembered: Vec::new(),
     });
     of_manifest.chain(new).collect()

@@ -165,6 +165,9 @@ pub struct InspectedSink {
     /// The sink's own cursor, if it can be read locally.
     #[serde(rename = "committed_ms")]
     pub committed: Option<BatchTime>,
+    /// The newest batch up to S that had output for it. Its cursor is no older.
+    #[serde(rename = "written_ms")]
+    pub written: BatchTime,
     /// Data that the sink stores in the checkpoint for its next start, in its own format.
     #[serde(skip)]
     pub remembered: Vec<u8>,

@@ -90,10 +90,7 @@ impl<D: Decode> SourcePartition<D::Item> for Partition<D> {
                 let missing = wanted.records.get().map_or(0, |records| records.saturating_sub(found));
                 if missing > 0 {
                     self.metrics.lost_offsets.fetch_add(missing, Ordering::Relaxed);
-                    tracing::warn!(
-                        "{topic}/{partition}: {missing} records of a replayed batch are lost. If its output was \
-                         committed before, the start also needs accept_changed_program()"
-                    );
+                    tracing::warn!("{topic}/{partition}: {missing} records of a planned batch are lost");
                 }
             }
             Content::Fed(records) => {

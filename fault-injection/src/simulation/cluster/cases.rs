@@ -11,7 +11,7 @@ use super::broker::{TASK_LOG, Transaction};
 use super::client::Client;
 use super::process::Process;
 use super::store::Damage;
-use super::threads::Timeline;
+use super::threads::{Timeline, Trap, lock};
 use super::world::{STEP_MS, World};
 
 /// Returns one process with two tasks. Another version is due.
@@ -37,7 +37,8 @@ pub fn stop_after_failed_handover() -> Result<(), String> {
     let new = world.living[1..].to_vec();
     world.run_to("store: delete", &new, &[])?;
     world.run_to("store: read", &new, &[])?;
-    // It cannot compute the batches of these three seconds again.
+    // It could continue from the results, but is slow to claim the task.
+    *lock(&new[0].link.host.trap) = Some(Trap::Stall("broker: fence", 10_000));
     refuse_writes(&mut world, 3_000);
     new[0].link.host.paused.extend(world.healed_ms);
     world.wait(|world| {

@@ -88,9 +88,7 @@ impl<L: PartitionedLog> Replayer<L> {
             )),
             DataLoss::Skip => {
                 self.lost.fetch_add(records.saturating_sub(found), Ordering::Relaxed);
-                tracing::warn!(
-                    "{what}. If its output was committed before, the start also needs accept_changed_program()"
-                );
+                tracing::warn!("{what}");
                 Ok(())
             }
         }

@@ -197,6 +197,10 @@ impl Driver {
         self.contacts.reset();
         self.search()?;
         self.open_state()?;
+        // The cursor of an aborted commit would keep a stop from naming its last checkpoint.
+        if let Some(cursor) = self.outputs.recorded() {
+            self.tell_role(role::Event::Recorded(Cursor { run: self.journal.run, ..cursor.clone() }));
+        }
         self.continue_records(snapshot);
         self.begin_replay();
         self.reporting.recovered(committed, began_ms, replayed, self.clock.now_ms());
@@ -274,7 +278,7 @@ impl Driver {
 
     /// The next record for other machines is that of the first batch that none was committed with.
     pub(super) fn continue_records(&mut self, snapshot: BatchTime) {
-        let committed = self.outputs.recorded().unwrap_or(snapshot);
+        let committed = self.outputs.recorded().map_or(snapshot, |cursor| cursor.batch);
         self.tell_role(role::Event::Recovered(committed));
     }
 

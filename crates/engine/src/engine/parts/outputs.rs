@@ -276,9 +276,9 @@ impl Outputs {
         self.records().is_some_and(|(number, _)| number == sink)
     }
 
-    /// Returns the newest batch whose record was committed.
-    pub(crate) fn recorded(&self) -> Option<BatchTime> {
-        self.records()?.1.cursor.as_ref().map(|cursor| cursor.batch)
+    /// Returns the cursor of the newest record that was committed before the last recovery.
+    pub(crate) fn recorded(&self) -> Option<&Cursor> {
+        self.records()?.1.cursor.as_ref()
     }
 
     /// Writes records for other machines, which the next [`commit_now`](Self::commit_now) commits.

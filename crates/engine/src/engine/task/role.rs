@@ -179,7 +179,7 @@ impl Role {
                 // The next result may not fit the checkpoint of the earlier program (H12).
                 let is_needed = self.published == Published::OfEarlierProgram || is_new && self.checkpoints.is_empty();
                 commands.extend(
-                    (is_needed && (is_new || !controls::broken("break-commit-before-upload")))
+                    (is_needed && (self.checkpoints.is_empty() || !controls::broken("break-commit-before-upload")))
                         .then_some(Command::UploadNow),
                 );
             }

@@ -72,7 +72,7 @@ mod tests {
         let at = u128::to_be_bytes;
         let one = &1_u32.to_le_bytes()[..];
         let body =
-            [&[1, 68, 0, 0, 0, 5][..], &[0; 67], &at(5), &at(7), one, &at(4), one, &at(6), b"\x02\0\0\0ab"].concat();
+            [&[1, 60, 0, 0, 0, 5][..], &[0; 59], &at(5), &at(7), one, &at(4), one, &at(6), b"\x02\0\0\0ab"].concat();
         let bytes = [&body[..], &crc32fast::hash(&body).to_le_bytes()].concat();
         assert_eq!(encode(&head, &[(6, b"ab".into())]), bytes);
         assert_eq!(decode(&bytes).expect("it is whole"), (head, vec![(6, body.len() - 2..body.len())]));
