@@ -284,7 +284,7 @@ fn a_sink_without_output_since_a_savepoint_blocks_no_start() {
     bench.tick(&running);
     running.stop_gracefully().unwrap();
     let (place, other) = (bench.directory.path(), Bench { clock: bench.clock.clone(), ..Bench::new() });
-    millpond::inspect::savepoint(place.join("pond"), place.join("saved")).unwrap();
+    millpond::inspect::savepoint(&place.join("pond"), &place.join("saved")).unwrap();
     for _ in 0..3 {
         let running = small_sums(&other, other.builder().from_savepoint(place.join("saved")), &queue);
         other.tick(&running);

@@ -2,8 +2,6 @@
 //! T12).
 
 use millpond::sink::{Encoded, Json};
-use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use millpond::sink::{Cursor, Guarantee, Records, Sink, SinkStart, SourcePositions, at_least_once};

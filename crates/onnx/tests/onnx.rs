@@ -87,22 +87,17 @@ fn a_network_that_does_not_fit_is_refused_at_once() {
 }
 
 #[test]
-fn ml8_only_sinks_below_a_network_may_replay_other_output() {
-    let run = |other_error: f64| {
-        let (deploy, queue) = (Deploy::new("network", file("twice.onnx")).unwrap(), Queue::new());
-        let starts = AtomicU8::new(0);
-        let mut pond = TestPond::new(move |graph| {
-            let cpu = f64::from(starts.fetch_add(1, Ordering::Relaxed));
-            let ones = graph.source("ones", QueueSource::one_at_a_time(&queue).default(vec![1.0]).replayable());
-            predictions(ones.clone(), &deploy, cpu / 8.0).named("below", "").sink("scores", FileSink::json("unused"));
-            ones.map(move |one| one + cpu * other_error).sink("other", FileSink::json("unused"));
-            Ok(())
-        });
-        pond.replaying().tick().crash().try_tick().map(|()| pond.output("scores"))
-    };
-    assert_eq!(run(0.0).unwrap(), [2.0, 2.125]);
-    let error = run(0.5).unwrap_err().to_string();
-    assert!(error.contains("sink `other`") && error.contains("not deterministic"), "{error}");
+fn ml8_a_start_on_a_cpu_with_other_scores_keeps_the_committed_ones() {
+    let (deploy, queue) = (Deploy::new("network", file("twice.onnx")).unwrap(), Queue::new());
+    let starts = AtomicU8::new(0);
+    let mut pond = TestPond::new(move |graph| {
+        let cpu = f64::from(starts.fetch_add(1, Ordering::Relaxed));
+        let ones = graph.source("ones", QueueSource::one_at_a_time(&queue).default(vec![1.0]).replayable());
+        let scores = predictions(ones, &deploy, cpu / 8.0).map(|score| ((), score));
+        scores.fold_state("sum", 0.0, |sum, score| sum + score).map(|row| row.1).sink("sums", FileSink::json("unused"));
+        Ok(())
+    });
+    assert_eq!(pond.tick().crash().tick().output("sums"), [2.0, 4.125]);
 }
 
 #[test]

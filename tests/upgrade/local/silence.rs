@@ -183,7 +183,7 @@ fn nc10_each_sink_has_each_result_once_if_the_first_starts_are_killed_too() {
 }
 
 #[test]
-#[should_panic = "in second"]
+#[should_panic = "plain in "]
 fn control_nc10_fails_if_plans_without_results_are_skipped() {
     test("sinks-apart", 1, Ending::Killed, &[["manifest-renamed", "1", "break-earlier-plans-skipped"]]);
 }

@@ -13,14 +13,14 @@ use std::process::Command;
 use millpond::prelude::*;
 use millpond::sink::Records;
 use millpond_chaos::broker::KafkaBroker;
-use millpond_chaos::{Chaos, Dice, Outgoing, Point, Record, faults, oracle};
+use millpond_chaos::{Chaos, Dice, Outgoing, Record, faults, oracle};
 use millpond_sql::{Sql, Tables};
 
-use crate::{Order, assert_contains};
+use crate::Order;
 
 const CARDS: u64 = 20;
 
-/// Depends on everything that could differ in a replay: the order of rows, groups and branches, rounding, and the time.
+/// Depends on everything that could differ between attempts: the order of rows, groups and branches, rounding, and the time.
 const FRAGILE: &str = "
     with mixed as (select value, row_number() over () as n from (select * from recent union all select * from beats)),
          groups as (select value, sum(1.0 / n) as share from mixed group by value limit 7)
@@ -34,11 +34,8 @@ fn encode((card, count): &(String, u64), at: BatchTime, out: &mut Records) -> Re
 fn serve(name: &str, brokers: &str, directory: &Path) -> millpond::Result<()> {
     millpond::failpoints::arm_from_env()?;
     let (pusher, beats) = millpond::source::channel::<String>();
-    let salt = if name == "broken" { std::process::id() } else { 0 };
     let builder = StreamingContext::builder(name).directory(directory).batch_interval(milliseconds(200)).partitions(2);
     let builder = builder.checkpoint_interval(milliseconds(600)).retained_checkpoints(2).log_segment_bytes(64 << 10);
-    // As in a cluster.
-    let builder = builder.test_hooks(millpond_engine::testing::TestHooks { replays: true, ..Default::default() });
     let context = builder.open(|graph| {
         let visits = graph.source("visits", KafkaSource::subscribe(brokers, [format!("{name}-in")]).utf8());
         let cards = graph.batch().parallelize((0..CARDS).map(|n| Order { card: format!("card{n}"), cents: 1 }), 2);
@@ -53,7 +50,6 @@ fn serve(name: &str, brokers: &str, directory: &Path) -> millpond::Result<()> {
             .stream("recent", visits.window("recent", milliseconds(600), milliseconds(200)))?
             .stream("beats", graph.source("beats", beats))?
             .query::<String>(FRAGILE)?
-            .map(move |line| format!("{line} {salt}"))
             .sink("fragile", FileSink::json(directory.with_extension("files")));
         Ok(())
     })?;
@@ -101,7 +97,7 @@ fn a_pipeline_with_sql_is_exactly_once_when_killed_at_every_failpoint() {
     let seed = number("MILLPOND_SEED").unwrap_or_else(Dice::seed_of_now);
     println!("MILLPOND_SEED={seed}");
     let points = [ENGINE, RECEIVER, FILE_SINK, KAFKA_SINK, SINK, RECOVERY].concat();
-    // A frozen process catches up with the input, so that the next ones have records to replay.
+    // A frozen process catches up with the input, so that the next ones have records to compute.
     let kills =
         points.chunks(3).flat_map(|points| points.iter().copied().map(faults::killed_at).chain([faults::frozen()]));
     let mut run = chaos("cards", &broker, place.path()).seed(seed).faults(kills);
@@ -111,8 +107,4 @@ fn a_pipeline_with_sql_is_exactly_once_when_killed_at_every_failpoint() {
     let report = run.run();
     println!("{} kills, {} results, {:?}", report.kill_count(), report.results_judged, report.faults);
     report.assert_clean();
-
-    // The control: a replay does compare the digests of the fragile output.
-    let kill = faults::killed_at(Point::new("files-renamed", 3));
-    assert_contains(format!("{:?}", chaos("broken", &broker, place.path()).faults([kill]).run()), "not deterministic");
 }
