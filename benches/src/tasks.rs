@@ -7,6 +7,7 @@ use std::process::Command;
 use std::time::Duration;
 
 use millpond::kafka::{KafkaSink, KafkaSource};
+use millpond::stream::Values;
 use millpond::{Cluster, Graph, Running, StreamingContext, milliseconds};
 use millpond_chaos::wait_until;
 
@@ -19,6 +20,8 @@ use crate::usage::{Meter, Used};
 
 /// Maximum time of a run.
 const LIMIT: Duration = Duration::from_secs(1800);
+/// Time for a process to claim its tasks before its follower starts.
+const HEAD_START: Duration = Duration::from_secs(2);
 
 #[derive(clap::Args)]
 pub(crate) struct Options {
@@ -40,6 +43,22 @@ pub(crate) struct Options {
     /// Afterwards runs two processes of another program, such as `benches/streams/run`.
     #[arg(long, value_name = "PROGRAM")]
     program: Option<PathBuf>,
+    /// What the tasks keep beside their counts.
+    #[arg(long)]
+    keeps: Option<Kept>,
+    /// Lets a further process follow the first one, and reports its share of that one's CPU time.
+    #[arg(long)]
+    follower: bool,
+}
+
+#[derive(clap::ValueEnum, Clone, Copy, Debug)]
+enum Kept {
+    /// All records, in a window of five batches.
+    Window,
+    /// The newest record of each key, in a table that the records are joined with.
+    Join,
+    /// One value of 1 MB for each task, which each batch changes.
+    Model,
 }
 
 /// Settings of one process.
@@ -57,6 +76,13 @@ pub(crate) struct Share {
     /// Number of records after which the process stops.
     records: u64,
     batch_ms: u64,
+    #[arg(long)]
+    keeps: Option<Kept>,
+    #[arg(long, default_value_t = 0)]
+    followers: usize,
+    /// Tells its directory from that of the process which it follows.
+    #[arg(long, default_value = "")]
+    suffix: String,
 }
 
 pub(crate) fn run(options: &Options, directory: &Path) -> Result<Report, Failure> {
@@ -72,22 +98,36 @@ pub(crate) fn run(options: &Options, directory: &Path) -> Result<Report, Failure
     input.flush()?;
     let ends = input.ends(tasks)?;
 
-    let mut runs = Vec::new();
+    let (mut runs, mut shares_of_followers) = (Vec::new(), Vec::new());
     let own = options.processes.iter().map(|processes| (*processes, None));
     for (run, (processes, other)) in own.chain(options.program.iter().map(|other| (2, Some(other)))).enumerate() {
         let (application, shares) = (format!("tasks-{run}"), processes.max(1));
-        let start = |number: u32| {
+        let start = |number: u32, suffix: &str| {
             let (from, to) = (number * tasks / shares, (number + 1) * tasks / shares);
             let mut command = Command::new(other.cloned().map_or_else(std::env::current_exe, Ok)?);
             command.args(["share", broker.bootstrap_servers(), &application]).arg(directory.join(&application));
             command.args([if processes == 0 { 0 } else { tasks }, from, to].map(|number| number.to_string()));
             // Another program divides the partitions itself.
             let records = if other.is_some() { records } else { ends[from as usize..to as usize].iter().sum() };
-            pipeline::Running::spawn(command.args([records, options.batch_ms].map(|number| number.to_string())))
+            command.args([records, options.batch_ms].map(|number| number.to_string()));
+            command.args(options.keeps.map(|kept| format!("--keeps={kept:?}").to_lowercase()));
+            command.args(
+                options.follower.then(|| ["--followers=1".into(), format!("--suffix={suffix}")]).into_iter().flatten(),
+            );
+            pipeline::Running::spawn(&mut command)
         };
         let mut all = Used::default();
-        for process in (0..shares).map(start).collect::<Result<Vec<_>, _>>()? {
+        let owners = (0..shares).map(|number| start(number, "")).collect::<Result<Vec<_>, _>>()?;
+        let mut follower = None;
+        if options.follower {
+            std::thread::sleep(HEAD_START);
+            follower = Some(start(0, "-follower")?);
+        }
+        for process in owners {
             let used = process.finish()?.used;
+            if let Some(follower) = follower.take() {
+                shares_of_followers.push(cpu_seconds(follower.id())? / used.cpu.as_secs_f64());
+            }
             (all.wall, all.cpu) = (all.wall.max(used.wall), all.cpu + used.cpu);
             all.max_resident_bytes += used.max_resident_bytes;
             all.bytes_written += used.bytes_written;
@@ -109,22 +149,48 @@ pub(crate) fn run(options: &Options, directory: &Path) -> Result<Report, Failure
     let per_million = |used: &Used| (used.cpu.as_secs_f64() * 1e8 / records as f64).round() / 100.0;
     Ok(Report::new("kafka-tasks", records, runs.last().ok_or("no number of processes is given")?, &[], &[])
         .with("processes", options.processes.clone())
+        .with("follower_to_owner", shares_of_followers)
         .with("cpu_seconds_per_million", runs.iter().map(per_million).collect::<Vec<_>>()))
+}
+
+/// Returns the CPU time of a running process. The kernel counts it in hundredths of a second.
+fn cpu_seconds(process: u32) -> Result<f64, Failure> {
+    let stat = std::fs::read_to_string(format!("/proc/{process}/stat"))?;
+    let fields = stat.rsplit(')').next().unwrap_or_default().split_whitespace();
+    Ok(fields.skip(11).take(2).map(str::parse::<f64>).sum::<Result<f64, _>>()? / 100.0)
 }
 
 impl Share {
     /// Counts in this process. The last line of the output contains the resource usage.
     pub(crate) fn run(&self) -> Result<(), Failure> {
         let (meter, brokers) = (Meter::start()?, self.brokers.clone());
+        let (keeps, batch) = (self.keeps, milliseconds(self.batch_ms));
         let describe = move |graph: &Graph<'_>| {
-            graph
-                .source("records", KafkaSource::subscribe(&brokers, [INPUT]).utf8().co_partitioned())
+            let records = graph.source("records", KafkaSource::subscribe(&brokers, [INPUT]).utf8().co_partitioned());
+            match keeps {
+                Some(Kept::Window) => {
+                    records.clone().window("window", batch * 5, batch * 5).filter(|_| false).discard()
+                }
+                Some(Kept::Join) => records.clone().join_table(&records.clone().into_table("rows")).discard(),
+                Some(Kept::Model) => {
+                    let learn = |lengths: Values<'_, usize>, model: Option<Vec<f32>>| {
+                        let mut model = model.unwrap_or_else(|| vec![0.5; 1 << 18]);
+                        lengths.enumerate().for_each(|(n, length)| model[n % (1 << 18)] += length as f32);
+                        Some(model)
+                    };
+                    let lengths = records.clone().map(|(_, value)| ((), value.len())).per_task();
+                    lengths.update_active_by_key("model", learn).discard();
+                }
+                None => {}
+            }
+            records
                 .map_values(drop)
                 .fold_state("counts", 0_u64, |count, ()| count + 1)
                 .sink("out", KafkaSink::to(&brokers, OUTPUT));
             Ok(())
         };
-        let builder = StreamingContext::builder(&self.application).directory(self.place.join(self.from.to_string()));
+        let builder = StreamingContext::builder(&self.application)
+            .directory(self.place.join(format!("{}{}", self.from, self.suffix)));
         let builder = builder.batch_interval(milliseconds(self.batch_ms)).graceful_stop_timeout(LIMIT);
         let await_records = |tasks: &dyn Fn() -> Vec<Running>| {
             let read = || tasks().iter().map(|task| task.progress().records).sum::<u64>();
@@ -139,7 +205,8 @@ impl Share {
             await_records(&|| vec![running.clone()])?;
             running.stop_gracefully()?;
         } else {
-            let cluster = Cluster::on(&self.brokers).tasks(self.tasks).only(self.from..self.to);
+            let cluster =
+                Cluster::on(&self.brokers).tasks(self.tasks).only(self.from..self.to).followers(self.followers);
             let cluster = cluster.checkpoints(self.place.join("uploaded").display().to_string());
             let running = builder.cluster(cluster.program_version("1")).open(describe)?.start()?;
             await_records(&|| running.tasks().into_values().collect())?;

@@ -69,6 +69,15 @@ fn process() {
         let running = builder.cluster(cluster).open(describe).unwrap().start().unwrap();
         let stopper = running.clone();
         thread::spawn(move || (await_input(), stopper.stop_gracefully()));
+        let on_call = running.clone();
+        // Three deaths in a row during a first batch park its task.
+        thread::spawn(move || {
+            loop {
+                let parked = (0..).zip(on_call.status().tasks).filter(|(_, task)| task.parked.is_some());
+                parked.for_each(|(task, _)| on_call.unpark(task));
+                thread::sleep(milliseconds(200));
+            }
+        });
         return running.await_termination().unwrap();
     }
     let builder =

@@ -414,7 +414,7 @@ fn a_stop_waits_for_a_task_that_is_slow_to_start() {
 }
 
 #[test]
-fn cl8_a_copy_needs_no_shuffled_records_that_the_owner_has_deleted() {
+fn cl8_a_copy_is_fetched_again_if_the_owner_has_deleted_the_results_after_it() {
     let (bench, mut words) = (Bench::new(), WordCount::new());
     words.write(2_000);
     let storage = ClusterStorage { count: 2, ..words.storage.clone() }.of_task("conformance", 0);
@@ -456,5 +456,8 @@ fn cl8_a_copy_needs_no_shuffled_records_that_the_owner_has_deleted() {
     });
     one.stop().expect("it stops");
 
-    two.start().and_then(|two| two.stop_gracefully()).expect("it has the results of the batches 3 and 4");
+    let continues = |two: StreamingContext| two.start()?.stop_gracefully();
+    let error = continues(two).expect_err("it lacks the results of the batches 3 and 4");
+    assert_eq!(error.kind(), ErrorKind::Retry, "{error}");
+    open("two").and_then(continues).expect("it has fetched a newer checkpoint");
 }

@@ -117,7 +117,7 @@ fn the_tests_that_documents_name_exist() {
     for source in sources() {
         let lines: Vec<&str> = source.lines().map(str::trim).collect();
         for (at, _) in lines.iter().enumerate().filter(|(_, line)| **line == "#[test]") {
-            let name = lines[at..].iter().find_map(|line| line.strip_prefix("fn "));
+            let name = lines[at..].iter().find_map(|line| line.trim_start_matches("pub(crate) ").strip_prefix("fn "));
             tests.extend(name.and_then(|name| name.split('(').next()).map(str::to_owned));
         }
     }

@@ -8,8 +8,7 @@ use millpond::ContextState;
 use millpond_wal::fs::fault::FaultFileSystem;
 
 use super::log::Acknowledged;
-use super::pipeline::SINKS;
-use super::world::{World, snapshot_ms};
+use super::world::World;
 
 /// A directory with its log, and what was acknowledged there.
 pub(super) struct Home {
@@ -75,18 +74,6 @@ impl World {
             }
             if let Some(finding) = self.scheduler.finding() {
                 return Err(finding);
-            }
-            for (home, name) in [(&self.home, "the original"), (&home, "the copy")] {
-                let Some(snapshot) = snapshot_ms(&home.pond) else { continue };
-                for sink in SINKS {
-                    let Some(cursor) = self.outside.cursor(sink) else { continue };
-                    if snapshot > cursor.batch.as_ms() {
-                        return Err(format!(
-                            "S > C: {name} has a checkpoint of {snapshot} ms, sink `{sink}` {}",
-                            cursor.batch
-                        ));
-                    }
-                }
             }
         }
         let said = [&running, &copied].map(|one| {

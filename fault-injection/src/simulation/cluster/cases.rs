@@ -37,10 +37,10 @@ pub fn stop_after_failed_handover() -> Result<(), String> {
     let new = world.living[1..].to_vec();
     world.run_to("store: delete", &new, &[])?;
     world.run_to("store: read", &new, &[])?;
+    world.run(STEP_MS)?;
     // It could continue from the results, but is slow to claim the task.
     *lock(&new[0].link.host.trap) = Some(Trap::Stall("broker: fence", 10_000));
     refuse_writes(&mut world, 3_000);
-    new[0].link.host.paused.extend(world.healed_ms);
     world.wait(|world| {
         world.servers.store.read_only.extend(world.time.ms() + STEP_MS + 1);
         world.owner(1).map_or(Ok(()), |_| Err("no handover is tried".into()))
