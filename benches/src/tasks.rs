@@ -55,8 +55,6 @@ pub(crate) struct Options {
 enum Kept {
     /// All records, in a window of five batches.
     Window,
-    /// The newest record of each key, in a table that the records are joined with.
-    Join,
     /// One value of 1 MB for each task, which each batch changes.
     Model,
 }
@@ -171,7 +169,6 @@ impl Share {
                 Some(Kept::Window) => {
                     records.clone().window("window", batch * 5, batch * 5).filter(|_| false).discard()
                 }
-                Some(Kept::Join) => records.clone().join_table(&records.clone().into_table("rows")).discard(),
                 Some(Kept::Model) => {
                     let learn = |lengths: Values<'_, usize>, model: Option<Vec<f32>>| {
                         let mut model = model.unwrap_or_else(|| vec![0.5; 1 << 18]);

@@ -132,7 +132,7 @@ fn a_browser_shows_the_pipeline_and_everybody_can_read_it() {
     for (what, part) in [
         ("phases of batches", "<rect class=\"compute\""),
         ("checkpoints", "<rect class=\"checkpoint\""),
-        ("the cost of a crash", "A restart would compute"),
+        ("the cost of a crash", "A restart would take"),
         ("keys of operators", "<td class=\"\">spent-per-card</td>"),
         ("event time", "<td class=\"\">login-time</td>"),
         ("the start", "the first start"),

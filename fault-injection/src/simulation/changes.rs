@@ -53,7 +53,9 @@ impl World {
         let (found, planned_ms) = self.found(snapshot_ms)?;
         if saved_ms < Some(planned_ms) {
             // Only the results tell whether a sink that is gone may lack output.
-            self.program.removed.extend(self.stored.sinks.keys().filter(|sink| !self.program.sinks.contains_key(*sink)));
+            self.program
+                .removed
+                .extend(self.stored.sinks.keys().filter(|sink| !self.program.sinks.contains_key(*sink)));
         }
         // A stop may have withdrawn the plans of an earlier program.
         self.lives.iter_mut().for_each(|life| life.planned_ms = life.planned_ms.min(planned_ms));

@@ -74,7 +74,8 @@ impl Plan {
         }
         plan.events = plan.operators.is_empty() && !plan.changes && !plan.copies && dice.below(2) == 0;
         plan.draws = !plan.changes && !plan.events;
-        plan.leaves_out = plan.draws && !plan.copies && dice.below(2) == 0;
+        // Such sinks let the driver look for a backlog ten times a second, which is too many turns for an hour.
+        plan.leaves_out = plan.draws && !plan.copies && dice.below(2) == 0 && plan.interval_ms < HOUR_MS;
         plan.recovery_attempts.take_if(|_| dice.below(3) == 0);
         plan.late_stops = dice.below(3) == 0;
         plan

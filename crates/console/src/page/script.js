@@ -151,7 +151,7 @@ function show(state) {
     ["99 % within", duration(delays.p99_ms)], ["worst, 10 min", duration(delays.max_ms)], ["records behind", count(summary.records_behind)], [`in memory, of ${bytes(state.memory.limit_bytes)}`, bytes(state.memory.used_bytes)]];
   element("checkpoint-key").hidden = !state.checkpoints.length;
   element("now").innerHTML = figures.filter(([, value]) => value !== UNKNOWN).map(([name, value]) => `<div><dt>${name}</dt><dd>${value}</dd></div>`).join("");
-  element("crash").innerHTML = `<p>A restart would compute <b>${plural(crash.batches, "batch", "batches")}</b> (${plural(crash.records, "record", "records")}) again. The next result would come after about ${duration(crash.takes_ms)}.</p><table id="cursors"></table>`;
+  element("crash").innerHTML = `<p>A restart would take <b>${plural(crash.batches, "batch", "batches")}</b> (${plural(crash.records, "record", "records")}) from the log. The next result would come after about ${duration(crash.takes_ms)}.</p><table id="cursors"></table>`;
   table("cursors", [["cursor"], ["batch", "number"], ["age", "number"]], [["checkpoint", cursors.checkpoint_ms], ["committed", cursors.committed_ms], ["planned", cursors.planned_ms]]
     .map(([name, ms]) => [name, ms ? time(ms) : UNKNOWN, ms ? duration(now - ms) : UNKNOWN]));
   const worst = [...state.partitions].sort((a, b) => (b.records_behind ?? 0) - (a.records_behind ?? 0)), more = worst.length - WORST_PARTITIONS;

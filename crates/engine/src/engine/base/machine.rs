@@ -204,11 +204,6 @@ impl Machine {
         newest == (self.planned, false)
     }
 
-    /// Returns S, or the batch whose changes are being written. The writer publishes them first, and reports only at its end.
-    pub(crate) fn nearly_saved(&self) -> BatchTime {
-        self.frozen.filter(|frozen| frozen.writing && !frozen.full).map_or(self.snapshot, |frozen| frozen.batch)
-    }
-
     /// Returns when the next batch is due, in ms; `None` if the clock does not trigger one.
     pub(crate) fn next_due_ms(&self) -> Option<u64> {
         (self.phase == Phase::Live && !self.is_held && !self.has_fallen_behind()).then(|| self.due_time().as_ms())

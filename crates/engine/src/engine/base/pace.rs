@@ -148,19 +148,19 @@ impl Pace {
         }
     }
 
-    /// Estimates how long a restart takes to compute the batches that are not saved, up to the first of the usual size that is not
-    /// committed, and to commit that one. `unsaved` has the number of records of each, and whether it is committed.
-    pub(crate) fn restart(&self, unsaved: impl Iterator<Item = (u64, bool)>) -> Duration {
-        let (mut again, mut new) = (0, 0);
-        for (records, is_committed) in unsaved {
-            *if is_committed { &mut again } else { &mut new } += records;
+    /// Estimates how long a restart takes to compute the batches that are not committed, up to the first of the usual size, and to
+    /// commit that one. `uncommitted` has the number of records of each.
+    pub(crate) fn restart(&self, uncommitted: impl Iterator<Item = u64>) -> Duration {
+        let mut new = 0;
+        for records in uncommitted {
+            new += records;
             if 4 * new > self.usual_records {
                 break;
             }
         }
         // Otherwise that batch is not planned yet.
         let new = if 4 * new > self.usual_records { new } else { self.usual_records };
-        self.per_record.mul_f64((again + new) as f64) + RESTART_EXTRA
+        self.per_record.mul_f64(new as f64) + RESTART_EXTRA
     }
 
     /// Changes the number of records in a batch, down to an eighth at most.
@@ -310,15 +310,15 @@ mod tests {
     }
 
     #[test]
-    fn a_restart_computes_what_is_not_saved_up_to_a_new_batch_of_the_usual_size() {
+    fn a_restart_computes_what_is_not_committed_up_to_a_batch_of_the_usual_size() {
         let mut pace = Pace::new(ms(1000), 0, None);
         pace.computed(100_000, ms(800), ms(1000));
-        let restart_ms = |pace: &Pace, plans: &[(u64, bool)]| pace.restart(plans.iter().copied()).as_millis();
-        assert_eq!(restart_ms(&pace, &[(50_000, false), (100_000, false)]), 500);
-        assert_eq!(restart_ms(&pace, &[(100_000, true), (1000, false), (99_000, false)]), 1700);
+        let restart_ms = |pace: &Pace, plans: &[u64]| pace.restart(plans.iter().copied()).as_millis();
+        assert_eq!(restart_ms(&pace, &[50_000, 100_000]), 500);
+        assert_eq!(restart_ms(&pace, &[1000, 99_000]), 900);
         assert_eq!(restart_ms(&pace, &[]), 900, "the next batch is not planned yet");
         pace.computed(10, ms(5), ms(1000));
-        assert_eq!(restart_ms(&pace, &[(100_000, false)]), 904, "a small batch says little about records");
+        assert_eq!(restart_ms(&pace, &[100_000]), 904, "a small batch says little about records");
         (0..20).for_each(|_| pace.computed(0, ms(1), ms(1000)));
         assert_eq!(restart_ms(&pace, &[]), 100, "the input has ended");
     }

@@ -369,9 +369,8 @@ impl Driver {
 
     /// Estimates how long a new process would take to go on if this one were killed now.
     fn crash_cost(&self) -> Duration {
-        let (saved, committed) = (self.machine.nearly_saved(), self.machine.committed);
-        let unsaved = self.journal.plans.iter().filter(|plan| plan.last > saved);
-        self.start_took + self.inputs.pace.restart(unsaved.map(|plan| (plan.records(), plan.last <= committed)))
+        let uncommitted = self.journal.plans.after(self.machine.committed);
+        self.start_took + self.inputs.pace.restart(uncommitted.map(|plan| plan.records()))
     }
 
     /// Returns the number of batches that are due but not committed.
