@@ -40,6 +40,8 @@ const HEAD_BYTES: usize = 9;
 pub(crate) struct Seal {
     /// The hash over all plans up to its own.
     pub(crate) plans: u64,
+    /// Tells it from other results of its batch. The cursors of its commit have this number too.
+    pub(crate) attempt: u64,
     /// Of the state that the rows belong to.
     pub(crate) layout: u64,
     /// All sinks had committed this batch, also those without a cursor.
@@ -108,7 +110,7 @@ fn decode(payload: &[u8]) -> Result<(BatchTime, u64, Option<Seal>, &[u8])> {
 
 impl Seal {
     fn write(&self, out: &mut Writer) {
-        [self.plans, self.layout, self.delivered.as_ms()].into_iter().for_each(|number| out.u64(number));
+        [self.plans, self.attempt, self.layout, self.delivered.as_ms()].into_iter().for_each(|number| out.u64(number));
         out.list(&Vec::from_iter(&self.accumulators), |out, (name, value)| {
             out.text(name);
             out.u64(**value as u64);
@@ -126,6 +128,7 @@ impl Seal {
         };
         Ok(Seal {
             plans: bytes.u64()?,
+            attempt: bytes.u64()?,
             layout: bytes.u64()?,
             delivered: BatchTime::from_ms(bytes.u64()?),
             accumulators: bytes.list(|bytes| Ok((bytes.text()?, bytes.u64()? as i64)))?.into_iter().collect(),
@@ -409,12 +412,13 @@ mod tests {
     #[test]
     fn a_seal_of_version_1_can_be_read_and_is_written_so() {
         let number = |number: u64| number.to_le_bytes().to_vec();
-        let head = [vec![1, 2], number(7), number(0), number(11), number(12), number(5)];
+        let head = [vec![1, 2], number(7), number(0), number(11), number(9), number(12), number(5)];
         let accumulators = [b"\x01\0\0\0\x01\0\0\0a".to_vec(), number(u64::MAX)];
         let outputs = [b"\x01\0\0\0\x03\0\0\0out".to_vec(), number(13), number(2), number(14)];
         let stored = [&head[..], &accumulators, &outputs, &[vec![1], number(4), b"rows".to_vec()]].concat().concat();
         let seal = Seal {
             plans: 11,
+            attempt: 9,
             layout: 12,
             delivered: BatchTime::from_ms(5),
             accumulators: [("a".into(), -1)].into(),

@@ -242,7 +242,7 @@ impl Driver {
             run: self.journal.run,
             batch,
             plans,
-            digest: 0,
+            digest: self.newest_result(batch).map_or(0, |(_, sealed)| sealed.seal.attempt),
             records: 0,
         }
     }

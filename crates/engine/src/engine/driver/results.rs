@@ -89,6 +89,7 @@ impl Driver {
         });
         self.results.seal = Some(Seal {
             plans: plan.chain,
+            attempt: xxhash_rust::xxh3::xxh3_64_with_seed(&self.journal.run, self.mailbox.incarnation),
             layout: self.state.store()?.layout(),
             delivered: self.machine.committed,
             accumulators: self.state.totals.for_checkpoint(),
@@ -114,6 +115,21 @@ impl Driver {
         self.settle_answers(batch)
     }
 
+    /// Returns the newest result up to a batch, which a commit of that batch names.
+    pub(super) fn newest_result(&self, until: BatchTime) -> Option<(BatchTime, &Sealed)> {
+        self.journal.plans.results().rfind(|(batch, _)| *batch <= until)
+    }
+
+    /// Returns whether a sink has committed another attempt than this result, as after a copy of a running directory.
+    fn is_superseded(&self, plan: &BatchPlan) -> bool {
+        let cursors = self.outputs.sinks.iter().filter_map(|sink| sink.cursor.as_ref());
+        // The cursors of earlier releases have a digest in this place.
+        cursors.filter(|cursor| plan.earlier.is_none() && cursor.digest != 0).any(|cursor| {
+            self.newest_result(cursor.batch)
+                .is_some_and(|(batch, sealed)| batch == plan.last && sealed.seal.attempt != cursor.digest)
+        })
+    }
+
     /// Returns the batches after S, up to `decided`, whose results lead on from the checkpoint without a gap.
     pub(super) fn with_results(&self, decided: BatchTime) -> Result<Vec<BatchTime>> {
         let (manifest, plans) = (&self.journal.manifest, &self.journal.plans);
@@ -123,7 +139,7 @@ impl Driver {
         let stored = self.state.manifest(manifest.batch.as_ms())?;
         let layout = stored.layout();
         let has_result = |plan: &&BatchPlan| match plans.result(plan.last) {
-            Some(Sealed { seal, .. }) => (seal.plans, seal.layout) == (plan.chain, layout),
+            Some(Sealed { seal, .. }) => (seal.plans, seal.layout) == (plan.chain, layout) && !self.is_superseded(plan),
             None if controls::broken("break-earlier-plans-skipped") => true,
             None => plan.earlier.is_none() && (plan.records() == 0 || stored.operators.is_empty()),
         };
@@ -171,7 +187,7 @@ impl Driver {
         let mut manifest =
             Manifest { batch, plans: self.journal.chain_at(batch, earlier.plans), log, ..earlier.clone() };
         manifest.runs.clone_from(&self.journal.runs);
-        let newest = plans.results().rfind(|(of, _)| *of <= batch).map(|(_, sealed)| sealed);
+        let newest = self.newest_result(batch).map(|(_, sealed)| sealed);
         if let Some(newest) = newest {
             manifest.accumulators.clone_from(&newest.seal.accumulators);
         }
