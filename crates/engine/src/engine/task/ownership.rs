@@ -52,6 +52,15 @@ impl Member {
             true => self.complete_copy(&history, journal, settings)?,
             false => self.check_newest(&history).map(|()| self.role.checkpoints().to_vec())?,
         };
+        // After the claim, the directory would count as current.
+        let (needed, oldest) = (journal.plans.after(known).next(), history.plans.first());
+        if self.role.is_copy() && needed.zip(oldest).is_some_and(|(needed, (_, oldest))| needed.last < oldest.last) {
+            let what = format!(
+                "the copy of {} is too old: its last owner has deleted results that it needs. It has to be fetched again",
+                self.storage.task
+            );
+            return Err(Error::new(ErrorKind::Retry, what));
+        }
         self.adopt_results(&history, journal, known)?;
         self.runs.clone_from(&journal.runs);
         // The time keeps epochs rising even if the task log is lost.
