@@ -30,7 +30,7 @@ pub struct Cursor {
     pub batch: BatchTime,
     /// Hash of all plans up to this batch.
     pub plans: u64,
-    /// Stored and returned as it is. The engine writes 0, and ignores what it reads.
+    /// Names the attempt of the batch that was committed. A sink stores it, and returns it as it is.
     pub digest: u64,
     /// Number of records that this batch wrote to this sink, which allows a partially written batch to be detected.
     pub records: u64,
