@@ -56,7 +56,7 @@ const CURSOR: &str = "\
 02 02 02 02 02 02 02 02 02 02 02 02 02 02 02 02  # run
 b8 0b 00 00 00 00 00 00                          # batch
 04 00 00 00 00 00 00 00                          # chain of plans
-05 00 00 00 00 00 00 00                          # unused
+05 00 00 00 00 00 00 00                          # attempt
 06 00 00 00 00 00 00 00                          # records
 94 81 07 9a                                      # CRC-32 of all before";
 
