@@ -36,7 +36,7 @@ groups:
             increase(millpond_incidents_total[10m]) > 0
               or (millpond_incidents_total > 0 and ignoring (kind, place) time() - millpond_start_time_seconds < 600)
               or (millpond_incidents_total > 0 unless millpond_incidents_total offset 10m)
-          ) and millpond_incidents_total{kind=~"late_.*|file_incident|unknown_position|possible_compaction|wrong_clock|unnoted_log_end"}
+          ) and millpond_incidents_total{kind=~"late_.*|file_incident|unknown_position|wrong_clock|unnoted_log_end"}
         labels: { severity: ticket }
         annotations:
           summary: "{{ $labels.application }} has had the incident {{ $labels.kind }} at {{ $labels.place }}"

@@ -10,6 +10,7 @@ use millpond::source::{
     BlockId, MalformedRecord, Plan, PlanRequest, Source, SourceEvent, SourceEvents, SourceOutput, SourceStart,
 };
 use millpond::{BatchTime, Error, ErrorKind, Result};
+use millpond_connector::Legacy;
 use millpond_connector::clock::SystemClock;
 use millpond_connector::log::{BatchLog, BlockLog, Budget, Done, LogEntry, MemoryBatchLog};
 use millpond_kafka::{Decode, KafkaSource};
@@ -222,11 +223,19 @@ pub(crate) struct Got<T> {
     pub(crate) skipped: u64,
     pub(crate) records: u64,
     wants_malformed: bool,
+    is_committed: bool,
 }
 
 impl<T> Default for Got<T> {
     fn default() -> Self {
-        Got { items: Vec::new(), refused: Vec::new(), skipped: 0, records: 0, wants_malformed: false }
+        Got {
+            items: Vec::new(),
+            refused: Vec::new(),
+            skipped: 0,
+            records: 0,
+            wants_malformed: false,
+            is_committed: false,
+        }
     }
 }
 
@@ -235,6 +244,11 @@ impl<T> Got<T> {
     pub(crate) fn with_refused() -> Self {
         Got { wants_malformed: true, ..Got::default() }
     }
+
+    /// Like in the replay of a batch that an earlier release has committed.
+    pub(crate) fn of_committed_batch() -> Self {
+        Got { is_committed: true, ..Got::default() }
+    }
 }
 
 impl<T> SourceOutput<T> for Got<T> {
@@ -242,6 +256,10 @@ impl<T> SourceOutput<T> for Got<T> {
         assert!(!chunk.is_empty() && chunk.len() <= 4096, "a chunk of {}", chunk.len());
         self.items.extend(chunk);
         Ok(())
+    }
+
+    fn legacy(&self) -> Arc<Legacy> {
+        Arc::new(Legacy { is_committed: self.is_committed, ..Legacy::default() })
     }
 
     fn wants_malformed(&self) -> bool {

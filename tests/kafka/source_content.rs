@@ -55,25 +55,6 @@ fn a_batch_is_replayed_from_the_log_after_its_topic_was_deleted() {
 }
 
 #[test]
-fn the_records_of_a_compacted_topic_are_logged_without_a_setting_and_those_of_other_topics_are_not() {
-    let (plain, compacted) = (topic(1), unique_name("compacted"));
-    // With both policies, the test can delete the records as compaction would.
-    let settings = [("cleanup.policy", "compact,delete"), ("retention.ms", "-1")];
-    KafkaBroker::shared().create_topic(&compacted, 1, &settings).expect("a topic");
-    let source = || KafkaSource::subscribe(brokers(), [&plain, &compacted]).raw();
-    let mut input = Input::start(source()).expect("a start");
-    write(&plain, 0..10, 1);
-    let mut plans = input.plan_until(10);
-    assert!(plans.iter().all(|plan| plan.blocks.is_empty()));
-    write(&compacted, 10..20, 1);
-    plans.extend(input.plan_until(10));
-    let live = input.items(&plans);
-    assert_eq!(live.len(), 20);
-    crate::admin::delete_records(brokers(), &compacted, 0, 10);
-    assert_eq!(input.crash(source()).expect("a start").items(&plans), live);
-}
-
-#[test]
 fn recovery_from_the_log_does_not_wait_for_a_broker() {
     let topic = topic(1);
     write(&topic, 0..10, 1);

@@ -1,7 +1,6 @@
 //! A source in a cluster: the records of its uncommitted plans must still be there.
 
-use millpond::ErrorKind;
-use millpond::source::{DataLoss, Source};
+use millpond::source::Source;
 use millpond_chaos::broker::{KafkaBroker, unique_name};
 use millpond_chaos::{Outgoing, Producer};
 use millpond_kafka::{KafkaSource, Utf8};
@@ -34,13 +33,4 @@ fn a_task_reports_lost_records_with_advice_that_a_cluster_allows() {
     admin::delete_records(brokers(), &topic, 0, 1);
     let error = expect_error(first.crash(source(&topic)).unwrap().read(&plans[0])).to_string();
     assert!(error.contains("1 offsets are lost") && !error.contains("keep_records_in_log"), "{error}");
-}
-
-#[test]
-fn a_cluster_refuses_a_topic_that_is_compacted_early_unless_the_program_accepts_a_loss() {
-    let eager = topic(1, &[("cleanup.policy", "compact"), ("min.compaction.lag.ms", "1000")]);
-    let mut first = Input::start(source(&eager).on_data_loss(DataLoss::Skip)).unwrap();
-    first.plan().unwrap();
-    let error = expect_error(first.crash(source(&eager)));
-    assert!(error.kind() == ErrorKind::Configuration && error.to_string().contains("lag.ms=1000"), "{error}");
 }

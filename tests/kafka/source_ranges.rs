@@ -3,13 +3,13 @@
 use std::time::Duration;
 
 use millpond::ErrorKind;
-use millpond::source::Plan;
+use millpond::source::{Plan, Source};
 use millpond_chaos::broker::{KafkaBroker, unique_name};
 use millpond_chaos::{Outgoing, Producer, Transaction};
 use millpond_connector::bytes::Writer;
 use millpond_kafka::{KafkaSource, Utf8};
 
-use crate::input::{Input, eventually, expect_error};
+use crate::input::{Got, Input, eventually, expect_error};
 
 fn brokers() -> &'static str {
     KafkaBroker::shared().bootstrap_servers()
@@ -105,15 +105,25 @@ fn h5_a_range_ends_one_past_its_last_record_and_replays_though_aborted_records_f
 }
 
 #[test]
-fn h5_records_missing_inside_a_range_are_an_error_that_counts_them() {
-    let topic = topic();
-    write(&topic, values(["a", "b", "c"]));
+fn h5_a_batch_gets_what_compaction_has_left_unless_it_is_committed() {
+    let topic = unique_name("compacted");
+    let settings = [("cleanup.policy", "compact"), ("segment.ms", "60000"), ("min.cleanable.dirty.ratio", "0")];
+    KafkaBroker::shared().create_topic(&topic, 1, &settings).expect("a topic");
+    let record = |key: &str, value: &str, ms| Outgoing::value(value).key(key).timestamp_ms(ms);
+    write(&topic, vec![record("tea", "old", 1000), record("jam", "kept", 1000), record("tea", "older", 1000)]);
     let mut input = Input::start(source(&topic)).expect("a start");
-    let like = input.plan().expect("a plan");
-    // As if compaction had removed two records.
-    let error = expect_error(input.read(&range(&like, 0, 3, 5)));
+    let like = input.plan_until(3).remove(0);
+    // Each of these timestamps begins a segment, and the newest one is not compacted.
+    write(&topic, vec![record("tea", "new", 100_000)]);
+    write(&topic, vec![record("bun", "last", 200_000)]);
+    let left = || millpond_chaos::read_committed(brokers(), &topic).expect("records").len();
+    eventually("the compaction", || (left() == 3).then_some(()));
+
+    let (mut input, plan) = (input.crash(source(&topic)).expect("a start"), range(&like, 0, 3, 3));
+    assert_eq!(input.items(std::slice::from_ref(&plan)), ["kept"]);
+    let error = expect_error(input.source.read(&plan).expect("a partition")[0].compute(&mut Got::of_committed_batch()));
     assert_eq!(error.kind(), ErrorKind::Restore);
-    assert!(error.to_string().contains("2 of the 5 records"), "{error}");
+    assert!(error.to_string().contains("2 of the 3 records"), "{error}");
 }
 
 #[test]

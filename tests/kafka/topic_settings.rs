@@ -29,8 +29,8 @@ fn cluster(place: &TempDir, tasks: u32) -> Cluster {
     Cluster::on(brokers()).tasks(tasks).only(0..1).checkpoints(place.path().join("store").display().to_string())
 }
 
-/// Copies a topic with a new application. Returns its metrics, and the number of records.
-fn copy(topic: &'static str, is_cluster: bool) -> Result<(String, usize)> {
+/// Copies a topic with a new application. Returns the number of records.
+fn copy(topic: &'static str, is_cluster: bool) -> Result<usize> {
     let (name, place) = (&*unique_name("settings").leak(), TempDir::new().unwrap());
     KafkaBroker::shared().create_topic(name, 1, &[]).unwrap();
     let pipeline = move |graph: &Graph<'_>| {
@@ -46,29 +46,18 @@ fn copy(topic: &'static str, is_cluster: bool) -> Result<(String, usize)> {
         let running = builder(name, &place).cluster(cluster(&place, 1)).open(pipeline)?.start()?;
         running.await_tasks(1, LIMIT)?;
         let count = output(&running.tasks()[&0])?;
-        let metrics = running.prometheus();
-        running.stop().map(|()| (metrics, count))
+        running.stop().map(|()| count)
     } else {
         let running = builder(name, &place).open(pipeline)?.start()?;
         let count = output(&running)?;
-        running.stop_gracefully().map(|()| (running.prometheus(), count))
+        running.stop_gracefully().map(|()| count)
     }
 }
 
 #[test]
-fn one_process_reads_a_compacted_topic_that_a_cluster_refuses() {
+fn one_process_and_a_cluster_read_a_compacted_topic_without_a_setting() {
     let topic = input(&[("cleanup.policy", "compact")], "tea");
-    assert_eq!(copy(topic, false).unwrap().1, 1);
-    let error = copy(topic, true).unwrap_err().to_string();
-    assert!(error.contains("is compacted with min.compaction.lag.ms=0"), "{error}");
-}
-
-#[test]
-fn a_cluster_counts_records_that_are_old_enough_to_be_compacted() {
-    let topic = input(&[("cleanup.policy", "compact"), ("min.compaction.lag.ms", "86400000")], "tea");
-    let (metrics, count) = copy(topic, true).unwrap();
-    assert!(metrics.lines().any(|line| line.contains("possible_compaction") && line.ends_with(" 1")), "{metrics}");
-    assert_eq!(count, 1);
+    assert_eq!([false, true].map(|is_cluster| copy(topic, is_cluster).unwrap()), [1, 1]);
 }
 
 #[test]

@@ -39,7 +39,6 @@ kinds! {
     LateVersion "late_version" "Give `versioned` a longer delay",
     FileIncident "file_incident" "Rotate files by renaming them",
     UnknownPosition "unknown_position" "Compare the results with the sender's data",
-    PossibleCompaction "possible_compaction" "Raise min.compaction.lag.ms, or grant DescribeConfigs",
     WrongClock "wrong_clock" "Check the clock of their producer, or raise at_most_ahead",
     UnnotedLogEnd "unnoted_log_end" "Check the disk",
     ContestedKey "contested_key" "Check that the key is unique",

@@ -103,6 +103,8 @@ pub(crate) fn server_properties(
     set("log.index.size.max.bytes", "1048576");
     // Default: 128 MiB, allocated at the start.
     set("log.cleaner.dedupe.buffer.size", "8388608");
+    // Default: 15 s, for which a test of compaction would wait.
+    set("log.cleaner.backoff.ms", "2000");
     settings.extend(extra.iter().map(|(key, value)| (key.clone(), value.clone())));
 
     settings.iter().map(|(key, value)| line(key, value)).collect()

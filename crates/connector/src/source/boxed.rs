@@ -21,9 +21,6 @@ impl<S: Source + ?Sized> Source for Box<S> {
     fn identity(&self) -> String {
         (**self).identity()
     }
-    fn expect_compaction(&mut self) {
-        (**self).expect_compaction();
-    }
     fn replay(&self) -> Replay {
         (**self).replay()
     }

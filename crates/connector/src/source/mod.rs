@@ -134,10 +134,6 @@ pub trait Source: Send + 'static {
         Ok(Vec::new())
     }
 
-    /// Notes that the source feeds a table, so its server may drop records that have a newer version. Called before all other methods,
-    /// and not in a cluster. Default: does nothing.
-    fn expect_compaction(&mut self) {}
-
     /// Limits the source to the share of a task. Called before all other methods, if the application has several tasks, each with
     /// its own copy of this source. Every record must belong to exactly one of them.
     ///

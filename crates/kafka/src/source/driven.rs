@@ -51,10 +51,6 @@ impl<D: Decode> Source for KafkaSource<D> {
         self.options.is_in_cluster = true;
     }
 
-    fn expect_compaction(&mut self) {
-        self.options.keep_records_in_log = true;
-    }
-
     fn divide(&mut self, task: &Task) -> Result<()> {
         self.options.task = Some(task.clone());
         Ok(())

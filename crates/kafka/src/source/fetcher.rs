@@ -6,7 +6,6 @@ use std::sync::mpsc::SyncSender;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
-use millpond_connector::clock::Clock;
 use millpond_connector::incidents::Incidents;
 use millpond_connector::log::{BlockLog, Budget};
 use millpond_connector::source::partitioned::run::{Buffer, Lease};
@@ -16,7 +15,6 @@ use rdkafka::error::RDKafkaErrorCode as Code;
 
 use super::answers::Answers;
 use super::blocks::{blocks_of, log_run};
-use super::compaction::LoggedTopics;
 use super::consumers::Consumers;
 use super::damage::is_damage;
 use super::discovery::Discovery;
@@ -64,13 +62,11 @@ pub(crate) struct Task {
     pub(crate) known_topics: HashSet<String>,
     /// Start time in milliseconds since the epoch.
     pub(crate) started_ms: u64,
-    pub(crate) clock: Arc<dyn Clock>,
     pub(crate) batch_interval: Duration,
     pub(crate) shared: Arc<Shared>,
     pub(crate) waker: Waker,
     pub(crate) answers: Arc<Answers>,
     pub(crate) blocks: BlockLog,
-    pub(crate) logged: Arc<LoggedTopics>,
     pub(crate) events: SourceEvents,
     pub(crate) incidents: Incidents,
     pub(crate) metrics: Arc<KafkaSourceMetrics>,
@@ -117,8 +113,6 @@ pub(crate) struct Fetcher {
     pub(super) told_unreadable: Option<u64>,
     /// Partitions that begin at the starting offsets when they are added.
     pub(super) by_starting_offsets: HashSet<Key>,
-    /// In a cluster, `min.compaction.lag.ms` of the compacted topics.
-    pub(super) compaction_lags_ms: HashMap<String, u64>,
     pub(super) refusal: Refusal,
     pub(super) next_discovery: Instant,
     pub(super) next_look: Instant,
@@ -166,7 +160,6 @@ impl Fetcher {
             damaged: HashMap::new(),
             told_unreadable: None,
             by_starting_offsets: HashSet::new(),
-            compaction_lags_ms: HashMap::new(),
             refusal: Refusal::default(),
             next_discovery: after(options.discovery_interval),
             next_look: Instant::now(),
@@ -260,7 +253,6 @@ impl Fetcher {
                 }
             }
         }
-        runs.iter().for_each(|(topic, _, messages)| self.check_age(topic, messages));
         for (topic, partition, messages) in &runs {
             if self.task.answers.are_needed() && !self.await_answers(&(topic.as_str().into(), *partition), messages)? {
                 return Ok(());
@@ -269,9 +261,8 @@ impl Fetcher {
         if !self.damaged.is_empty() {
             runs.iter().for_each(|(topic, partition, _)| self.is_whole_again(&(topic.as_str().into(), *partition)));
         }
-        let (logged, runs): (Vec<_>, Vec<_>) = runs.into_iter().partition(|(topic, ..)| self.task.logged.has(topic));
-        if !logged.is_empty() {
-            for (topic, partition, messages) in logged {
+        if self.task.options.keep_records_in_log && !runs.is_empty() {
+            for (topic, partition, messages) in runs {
                 let Some(key) = self.key(&topic, partition) else { continue };
                 let parts = self.log(&key, messages)?;
                 let mut queues = self.task.shared.queues();
@@ -284,8 +275,7 @@ impl Fetcher {
             if !self.task.shared.goes_on() {
                 return Ok(());
             }
-        }
-        if !runs.is_empty() {
+        } else if !runs.is_empty() {
             let mut queues = self.task.shared.queues();
             for (topic, partition, messages) in runs {
                 let Some(key) = self.key(&topic, partition) else { continue };

@@ -145,7 +145,7 @@ impl<D: Decode> BatchSource for KafkaRanges<D> {
             }
             let (start, end) = (range.from as i64, range.until as i64);
             let position = Position { cluster: replayer.cluster(), topic_id: id, next: end, kind: Next::Offset };
-            let wanted = Wanted { key: key.clone(), position, start, end, records: OnceLock::new() };
+            let wanted = Wanted { key: key.clone(), position, start, end, planned: None, records: OnceLock::new() };
             partitions.push(Arc::new(Partition {
                 is_at_end: true,
                 keyed_tasks: None,

@@ -2,7 +2,6 @@
 
 mod answers;
 mod blocks;
-mod compaction;
 mod consumers;
 pub(crate) mod content;
 mod damage;
@@ -179,10 +178,7 @@ impl<D> KafkaSource<D> {
 
     /// Writes the records themselves to the log, so that recovery does not depend on the broker's retention.
     ///
-    /// Every record is written to the local disk. By default, that is done only for compacted topics, which the source
-    /// recognizes if it has the right DescribeConfigs on them.
-    ///
-    /// A cluster refuses it. There, a compacted topic needs `min.compaction.lag.ms`.
+    /// Every record is written to the local disk, so a cluster refuses it.
     pub fn keep_records_in_log(mut self) -> Self {
         self.options.keep_records_in_log = true;
         self

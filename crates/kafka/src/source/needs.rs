@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use millpond_connector::{Error, Need, Result};
 
 use super::options::{Options, Subscription};
-use crate::native::Right::{DescribeConfigs, Read};
+use crate::native::Right::Read;
 use crate::needs::Checklist;
 
 impl Options {
@@ -33,16 +33,15 @@ impl Options {
     pub(super) fn needs(&self, application: &str) -> Result<Vec<Need>> {
         self.check()?;
         let mut list = Checklist::connect(&self.brokers, &self.settings, self.broker_timeout)?;
-        let rights: &[_] = if self.is_in_cluster { &[Read, DescribeConfigs] } else { &[Read] };
         if let Subscription::Pattern(pattern) = &self.subscription {
-            list.pattern(pattern, rights);
+            list.pattern(pattern, &[Read]);
         }
         let topics = self.named_topics();
         // The sink of a shuffle lists all that it needs.
         if topics.iter().any(|topic| crate::sink::is_cursor_topic(topic)) {
             return Ok(Vec::new());
         }
-        topics.into_iter().try_for_each(|topic| list.topic(topic, rights))?;
+        topics.into_iter().try_for_each(|topic| list.topic(topic, &[Read]))?;
         if let super::StartingOffsets::OfGroup(group) = &self.starting {
             list.group_of_others(group);
         }

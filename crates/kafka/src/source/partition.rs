@@ -82,12 +82,12 @@ impl<D: Decode> SourcePartition<D::Item> for Partition<D> {
             }
             Content::AtBroker { replayer, wanted, replayed } => {
                 let mut count = replayed.counter();
-                let found = replayer.read(wanted, &mut |message| {
+                let found = replayer.read(wanted, decoding.chunks.legacy().is_committed, &mut |message| {
                     count(message.content_bytes() + DECODED_BYTES);
                     decoding.message(message)
                 })?;
                 // Only with `DataLoss::Skip`.
-                let missing = wanted.records.get().map_or(0, |records| records.saturating_sub(found));
+                let missing = wanted.expected().map_or(0, |records| records.saturating_sub(found));
                 if missing > 0 {
                     self.metrics.lost_offsets.fetch_add(missing, Ordering::Relaxed);
                     tracing::warn!("{topic}/{partition}: {missing} records of a planned batch are lost");

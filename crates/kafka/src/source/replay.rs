@@ -2,7 +2,8 @@
 //!
 //! A range ends one past its last record. The next offsets may belong to aborted records, which are never delivered. A
 //! replay therefore ends with the record at `end - 1`, at the first record after the range, or at the end of the
-//! partition. The number of records must match the plan; otherwise records were lost (H5).
+//! partition. Records that are missing at its start were lost (H5). Those inside it were compacted, which only matters if the batch is
+//! committed.
 //!
 //! One consumer serves all partitions. Each partition has its own queue, so that tasks can read in parallel.
 //! Consecutive ranges of a partition need no seek, unless it was paused between them.
@@ -78,22 +79,29 @@ pub(crate) struct Wanted {
     pub(crate) position: Position,
     pub(crate) start: i64,
     pub(crate) end: i64,
-    /// Number of records in the range: from the plan, or from the first read if the program specified the range.
+    /// Number of records in the plan. `None` if the program has specified the range.
+    pub(crate) planned: Option<u64>,
+    /// Number of records that each read must find. The first one sets it.
     pub(crate) records: OnceLock<u64>,
 }
 
 impl Wanted {
     pub(crate) fn new(key: Key, position: Position, start: i64, end: i64, records: u64) -> Self {
-        Wanted { key, position, start, end, records: OnceLock::from(records) }
+        Wanted { key, position, start, end, planned: Some(records), records: OnceLock::new() }
     }
 
     pub(crate) fn name(&self) -> String {
         partition_name(&self.key.0, self.key.1)
     }
 
+    /// Returns the number of records that a read should find, if it is known.
+    pub(super) fn expected(&self) -> Option<u64> {
+        self.records.get().copied().or(self.planned)
+    }
+
     /// Returns the number of records for a loss report, or of offsets if the record count is unknown.
     fn records_or_offsets(&self) -> u64 {
-        self.records.get().copied().unwrap_or((self.end - self.start) as u64)
+        self.expected().unwrap_or((self.end - self.start) as u64)
     }
 }
 
@@ -138,7 +146,7 @@ impl Replayer {
     }
 
     /// Passes the records of a range to `each` in order. Returns their number.
-    pub(super) fn read(&self, wanted: &Wanted, each: &mut Visit<'_>) -> Result<u64> {
+    pub(super) fn read(&self, wanted: &Wanted, is_committed: bool, each: &mut Visit<'_>) -> Result<u64> {
         if wanted.start == wanted.end {
             return Ok(0);
         }
@@ -168,7 +176,9 @@ impl Replayer {
         if self.partitions.lock().unwrap_or_else(PoisonError::into_inner).len() > FETCHED_AHEAD {
             self.pause(&mut partition, wanted, true)?;
         }
-        let records = *wanted.records.get_or_init(|| found);
+        let may_be_compacted = !is_committed && low <= wanted.start;
+        let planned = wanted.planned.filter(|planned| *planned < found || !may_be_compacted);
+        let records = *wanted.records.get_or_init(|| planned.unwrap_or(found));
         if found != records && self.options.lost == DataLoss::Stop {
             let Wanted { start, end, .. } = wanted;
             if low > *start {
@@ -433,7 +443,7 @@ impl Replayer {
 /// Returns how to prevent the next loss.
 fn prevention(options: &Options) -> String {
     match options.is_in_cluster {
-        true => "retention.ms and min.compaction.lag.ms of the topic must exceed the longest downtime".into(),
+        true => "retention.ms of the topic must exceed the longest downtime".into(),
         false => format!("{KEEP_RECORDS} keeps a copy of what was received"),
     }
 }

@@ -18,7 +18,6 @@ use millpond_connector::{BatchTime, Error, ErrorKind, Result};
 
 use super::answers::Answers;
 use super::blocks;
-use super::compaction::LoggedTopics;
 use super::fetcher::{Fetcher, Task, Waker};
 use super::groups::Lag;
 use super::metrics::KafkaSourceMetrics;
@@ -43,7 +42,6 @@ pub(super) struct Running {
     surveyor: Option<Surveyor<Key>>,
     pub(super) load: Load<Key>,
     blocks: BlockLog,
-    logged: Arc<LoggedTopics>,
     batches: LiveBatches,
     lag: Lag,
     replayer: Option<Arc<Replayer>>,
@@ -62,7 +60,6 @@ impl Running {
     fn idle(options: Arc<Options>, start: &SourceStart) -> Self {
         Running {
             load: load(&options, start),
-            logged: Arc::new(LoggedTopics::new(options.keep_records_in_log)),
             options,
             name: start.name.clone(),
             group: start.application.clone(),
@@ -101,13 +98,11 @@ impl Running {
             first_start,
             known_topics: names.map(|(topic, _)| topic.to_owned()).collect(),
             started_ms: start.clock.wall_ms(),
-            clock: Arc::clone(&start.clock),
             batch_interval: start.batch_interval,
             shared: Arc::clone(&shared),
             waker: Arc::clone(&running.waker),
             answers: Arc::clone(&running.answers),
             blocks: start.blocks.clone(),
-            logged: Arc::clone(&running.logged),
             events: start.events.clone(),
             incidents: Incidents::here(),
             metrics: Arc::clone(metrics),
@@ -227,15 +222,15 @@ impl Running {
             let _ = thread.join();
         }
         // Records that no batch has taken are still on the broker.
-        let mut queues = self.shared.queues();
-        let unlogged = queues.partitions.iter_mut().filter(|((topic, _), _)| !self.logged.has(topic));
-        unlogged.for_each(|(_, queue)| queue.drop_waiting());
+        if !self.options.keep_records_in_log {
+            self.shared.queues().partitions.values_mut().for_each(|queue| queue.drop_waiting());
+        }
     }
 
     /// Returns whether records in the log wait for a batch.
     pub(super) fn has_logged_records(&self) -> bool {
-        let queues = self.shared.queues();
-        queues.partitions.iter().any(|((topic, _), queue)| queue.waiting_records() > 0 && self.logged.has(topic))
+        self.options.keep_records_in_log
+            && self.shared.queues().partitions.values().any(|queue| queue.waiting_records() > 0)
     }
 }
 

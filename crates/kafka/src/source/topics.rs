@@ -34,7 +34,6 @@ impl Fetcher {
             }
         };
         self.refusal.let_in();
-        self.check_compaction(&topics)?;
         self.note_leaderless(&topics);
         let names: Vec<String> = self.topics.keys().cloned().collect();
         for name in names {

@@ -57,7 +57,6 @@ impl Fetcher {
 
     /// Checks the known positions, and resolves those of new partitions.
     fn settle(&mut self, topics: &[TopicInfo], known: &[(Key, Position)]) -> Result<()> {
-        self.check_compaction(topics)?;
         // Finds topics that were deleted or recreated.
         self.check_all_known(topics, known)?;
         self.note_leaderless(topics);

@@ -36,8 +36,7 @@ class KafkaSource(Source):
     for brokers that are away.
 
     If the broker no longer has unread records, the pipeline stops; with `on_data_loss="skip"` it counts them and continues.
-    `keep_records_in_log` copies records to the local log, so that a recovery does not need the broker. For a compacted topic,
-    the source does so by itself. A `Cluster` cannot, and needs the topic setting `min.compaction.lag.ms`.
+    `keep_records_in_log` copies records to the local log, so that a recovery does not need the broker. A `Cluster` refuses it.
 
     `assign` names single partitions as `(topic, partition)`. Such pairs are also the keys of a dict of `starting_offsets`. A batch takes
     between `min_records_per_partition` and `max_records_per_partition`. `consumers` is the number of clients that fetch, and they look

@@ -18,9 +18,7 @@ pub(crate) fn prepare(storage: &TaskStorage, parts: &mut GraphParts) -> Result<(
     if let Some(source) = parts.sources.iter().find(|source| source.replay() != Replay::ByPosition) {
         let name = source.name();
         let advice = match (source.kind(), source.replay()) {
-            ("kafka", _) => format!(
-                "Remove {KEEP_RECORDS}. If the topic is compacted, set its min.compaction.lag.ms above your longest downtime"
-            ),
+            ("kafka", _) => format!("Remove {KEEP_RECORDS}"),
             (_, Replay::FromLog) => {
                 let topic = format!("{}(brokers, {name:?})", Term("KafkaTopic::on", "KafkaTopic"));
                 format!("Add a Kafka topic to the source: {}", setting("through", topic))

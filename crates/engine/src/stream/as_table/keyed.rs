@@ -24,11 +24,8 @@ impl<'g> Graph<'g> {
     pub fn table<C: KeyedChange<Key: Key, Row: Value>>(
         &self,
         name: &str,
-        mut source: impl Source<Item = C>,
+        source: impl Source<Item = C>,
     ) -> MaterializedTable<'g, C::Key, C::Row> {
-        if self.storage().is_none() {
-            source.expect_compaction();
-        }
         self.source(name, source).to_table(&format!("{name}.table"))
     }
 }
