@@ -4,6 +4,7 @@ use std::hash::{BuildHasher, RandomState};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering::SeqCst};
 
+use millpond::files::MemoryFiles;
 use millpond::orders::Order;
 use millpond::sink::{Cursor, Encoded, Guarantee, Json, Records, Sink, SinkStart, SourcePositions};
 use millpond::source::{Queue, requests};
@@ -17,18 +18,21 @@ use crate::support::*;
 pub(crate) struct Picky {
     sink: CollectingSink,
     target: Arc<Target>,
+    refusal: Option<Error>,
 }
 
 #[derive(Default)]
 pub(crate) struct Target {
     is_away: AtomicBool,
     refuses_13: AtomicBool,
+    /// It refuses only in `prepare`, when the result is sealed.
+    checks_late: bool,
     has_no_transactions: bool,
 }
 
 impl Target {
     pub(crate) fn sink(self: &Arc<Self>, bench: &Bench) -> Encoded<Picky, Json> {
-        Encoded(Picky { sink: bench.collection.sink(), target: self.clone() }, Json)
+        Encoded(Picky { sink: bench.collection.sink(), target: self.clone(), refusal: None }, Json)
     }
 }
 
@@ -55,13 +59,13 @@ impl Sink for Picky {
         }
     }
     fn write(&mut self, batch: BatchTime, records: Records) -> Result<()> {
-        match self.target.refuses_13.load(SeqCst) && records.iter().any(|record| record.value() == Some(b"13")) {
-            true => Err(Error::new(ErrorKind::Program, "the target refuses a row")),
-            false => self.sink.write(batch, records),
+        if self.target.refuses_13.load(SeqCst) && records.iter().any(|record| record.value() == Some(b"13")) {
+            self.refusal = Some(Error::new(ErrorKind::Program, "the target refuses a row"));
         }
+        self.refusal.take_if(|_| !self.target.checks_late).map_or_else(|| self.sink.write(batch, records), Err)
     }
     fn prepare(&mut self, cursor: &Cursor) -> Result<()> {
-        self.sink.prepare(cursor)
+        self.refusal.take().map_or_else(|| self.sink.prepare(cursor), Err)
     }
     fn commit(&mut self) -> Result<()> {
         self.sink.commit()
@@ -77,16 +81,23 @@ struct Copy {
     queue: Queue<u64>,
     target: Arc<Target>,
     has_dead_letters: bool,
+    /// With a store, each start has a new disk.
+    store: Option<MemoryFiles>,
 }
 
 impl Copy {
     fn new(target: Target) -> Self {
         let queue = queue_of(vec![(11..=15).collect()]);
-        Copy { bench: Bench::new(), queue, target: target.into(), has_dead_letters: false }
+        Copy { bench: Bench::new(), queue, target: target.into(), has_dead_letters: false, store: None }
     }
 
     fn start(&self, added: u64) -> Result<Running> {
-        let context = self.bench.builder().recovery_attempts(0).open(|graph| {
+        let mut builder = self.bench.builder().recovery_attempts(0);
+        if let Some(store) = &self.store {
+            builder =
+                builder.store(store.clone()).directory(tempfile::tempdir_in(&self.bench.directory).unwrap().keep());
+        }
+        let context = builder.open(|graph| {
             let numbers = graph.source("in", source(&self.queue)).map(move |number| number + added);
             numbers.clone().sink("first", self.bench.collection.sink());
             numbers.sink("second", self.target.sink(&self.bench));
@@ -130,9 +141,11 @@ impl Copy {
 
 #[test]
 pub(crate) fn nc6_no_sink_has_an_attempt_of_which_the_second_has_refused_a_row() {
-    let copy = Copy::new(Target { refuses_13: true.into(), ..Target::default() });
-    assert!(copy.fail().contains("refuses a row"));
-    assert_eq!(copy.correct(), [[21, 22, 23, 24, 25]; 2]);
+    for checks_late in [true, false] {
+        let copy = Copy::new(Target { refuses_13: true.into(), checks_late, ..Target::default() });
+        assert!(copy.fail().contains("refuses a row"));
+        assert_eq!(copy.correct(), [[21, 22, 23, 24, 25]; 2]);
+    }
 }
 
 #[test]
@@ -158,8 +171,9 @@ fn a_row_that_is_refused_after_the_decision_is_named_and_needs_a_repair_or_an_or
 
 #[test]
 fn a_row_that_is_refused_after_the_decision_becomes_one_dead_letter_however_the_process_dies() {
-    for dies_at in [None, Some("second"), Some("first"), Some("dead")] {
-        let copy = Copy { has_dead_letters: true, ..Copy::new(Target::default()) }.left_behind();
+    let deaths = [None, Some("second"), Some("first"), Some("dead")];
+    for (dies_at, store) in deaths.into_iter().flat_map(|at| [(at, None), (at, Some(MemoryFiles::new()))]) {
+        let copy = Copy { has_dead_letters: true, store, ..Copy::new(Target::default()) }.left_behind();
         if let Some(sink) = dies_at {
             copy.bench.collection.fail_next_commit(sink);
             // The second sink commits during the start.
@@ -177,8 +191,10 @@ fn a_row_that_is_refused_after_the_decision_becomes_one_dead_letter_however_the_
         let letters = copy.bench.outputs::<(String, Vec<u8>, String)>("dead", 4).concat();
         assert_eq!(Vec::from_iter(letters.iter().map(|of| (&*of.0, &*of.1))), [("1000/3", &b"13"[..])], "{dies_at:?}");
         assert!(letters[0].2.contains("refuses a row"));
-        let orders = millpond::orders::list(copy.bench.directory.path().join("pond")).unwrap();
-        assert!(orders.iter().all(|given| given.outcome.is_some()));
+        if copy.store.is_none() {
+            let orders = millpond::orders::list(copy.bench.directory.path().join("pond")).unwrap();
+            assert!(orders.iter().all(|given| given.outcome.is_some()));
+        }
     }
 }
 

@@ -342,3 +342,31 @@ fn each_control_makes_its_case_fail() {
         assert_eq!(Vec::from_iter(cases.into_iter().filter(is_missed).map(|(control, _)| control)), [""; 0]);
     });
 }
+
+#[test]
+fn a_start_plans_an_uncommitted_batch_again_if_it_is_large() {
+    for (records, counts) in [(120_000, [120_000, 7, 120_000]), (100, [100, 100, 7])] {
+        let (bench, queue) = (Bench::new(), Queue::new());
+        let start = || {
+            let context = bench.builder().recovery_attempts(0).open(|graph| {
+                let input = graph.source("in", source(&queue).default(vec![(); records]));
+                input.count().sink("out", bench.collection.sink());
+                Ok(())
+            });
+            context.unwrap().start().unwrap()
+        };
+        let running = start();
+        bench.tick(&running);
+        bench.collection.fail_next_commit("out");
+        bench.clock.advance(seconds(1));
+        running.await_termination_for(LIMIT).unwrap_err();
+
+        // Only a new plan takes this in place of the default records.
+        queue.push(vec![(); 7]);
+        let running = start();
+        running.await_committed(BatchTime::from_ms(2000), LIMIT).unwrap();
+        bench.tick(&running);
+        running.stop().unwrap();
+        assert_eq!(bench.outputs::<u64>("out", 3).concat(), counts);
+    }
+}

@@ -20,11 +20,13 @@ const LEAST_MISSED_BATCHES: u64 = 2;
 /// Maximum number of missed batches per plan.
 const MISSED_BATCHES_LIMIT: u64 = 100_000;
 
-/// Maximum number of backlog records in a batch before anything is measured. A planned batch can never shrink: if the
-/// sink cannot write it within the transaction timeout, every start fails at this batch.
+/// Maximum number of backlog records in a batch before anything is measured. Such a batch never shrinks: if the
+/// sink cannot write it within the transaction timeout, every start fails at it.
 const FIRST_RECORDS: u64 = 25_000;
 /// The same if an earlier process has committed as many in a batch. No more, because the program may have become slower.
 pub(crate) const PROVEN_RECORDS: u64 = 4 * FIRST_RECORDS;
+/// Maximum number of backlog records in the first plan of a start.
+pub(crate) const LARGEST_FIRST_PLAN: u64 = PROVEN_RECORDS / 100 * PLANNED_PERCENT;
 /// Minimum value of the record limit.
 pub(crate) const LEAST_RECORDS: u64 = 1000;
 /// Minimum time that a backlog batch may take. With a shorter one, its fixed cost could leave no time for records.
@@ -81,13 +83,12 @@ pub(crate) struct Done {
 }
 
 impl Pace {
-    /// `saved` is the size of the last batch that an earlier process has saved. `planned` is that of the largest one that it has
-    /// planned and this one will compute.
-    pub(crate) fn new(batch_interval: Duration, saved: u64, planned: Option<u64>) -> Self {
+    /// `saved` is the size of the last batch that an earlier process has saved.
+    pub(crate) fn new(batch_interval: Duration, saved: u64) -> Self {
         Pace {
             missed_batches: FIRST_MISSED_BATCHES,
             fixed: Duration::ZERO,
-            records: planned.unwrap_or_default().max(saved.clamp(FIRST_RECORDS, PROVEN_RECORDS)),
+            records: saved.clamp(FIRST_RECORDS, PROVEN_RECORDS),
             least: LEAST_RECORDS,
             most: u64::MAX,
             per_record: Duration::ZERO,
@@ -149,8 +150,8 @@ impl Pace {
     }
 
     /// Estimates how long a restart takes to compute the batches that are not committed, up to the first of the usual size, and to
-    /// commit that one. `uncommitted` has the number of records of each.
-    pub(crate) fn restart(&self, uncommitted: impl Iterator<Item = u64>) -> Duration {
+    /// commit that one. `uncommitted` has the number of records of each. With `may_plan_again`, a restart begins with a smaller batch.
+    pub(crate) fn restart(&self, uncommitted: impl Iterator<Item = u64>, may_plan_again: bool) -> Duration {
         let mut new = 0;
         for records in uncommitted {
             new += records;
@@ -160,6 +161,7 @@ impl Pace {
         }
         // Otherwise that batch is not planned yet.
         let new = if 4 * new > self.usual_records { new } else { self.usual_records };
+        let new = if may_plan_again { new.min(LARGEST_FIRST_PLAN) } else { new };
         self.per_record.mul_f64(new as f64) + RESTART_EXTRA
     }
 
@@ -237,7 +239,7 @@ mod tests {
 
     #[test]
     fn missed_batches_come_in_plans_of_about_the_same_time() {
-        let mut pace = Pace::new(ms(1000), 0, None);
+        let mut pace = Pace::new(ms(1000), 0);
         assert_eq!(pace.missed_batches(), 10);
         pace.done(Done { plans: 1, batches: 10, records: 0, took: ms(1) });
         assert_eq!(pace.missed_batches(), 80, "grows eightfold at most");
@@ -250,7 +252,7 @@ mod tests {
     #[test]
     fn slow_commits_do_not_shrink_plans_until_they_lose_against_the_clock() {
         let settled = |commit_ms, batch_ms| {
-            let mut pace = Pace::new(ms(50), 0, None);
+            let mut pace = Pace::new(ms(50), 0);
             for _ in 0..30 {
                 let batches = pace.missed_batches();
                 pace.done(Done { plans: 1, batches, records: 0, took: ms(commit_ms + batches * batch_ms) });
@@ -263,7 +265,7 @@ mod tests {
 
     #[test]
     fn a_backlog_comes_in_batches_that_take_an_interval_to_compute() {
-        let mut pace = Pace::new(ms(1000), 0, None);
+        let mut pace = Pace::new(ms(1000), 0);
         pace.computed(100_000, ms(500), ms(1000));
         assert_eq!(pace.records(0), 190_900);
         assert_eq!((pace.records(180_000), pace.records(500_000)), (10_900, 1000), "what waits counts");
@@ -277,7 +279,7 @@ mod tests {
 
     #[test]
     fn missed_batches_with_records_are_planned_singly_unless_commits_keep_being_slow() {
-        let mut pace = Pace::new(ms(1000), 0, None);
+        let mut pace = Pace::new(ms(1000), 0);
         let covered = [10, 60_000, 59_000, 1400, 1400, 10].map(|took| {
             pace.done(Done { plans: 1, batches: 1, records: 5, took: ms(took) });
             pace.gaining_batches(1000)
@@ -287,7 +289,7 @@ mod tests {
 
     #[test]
     fn one_fast_batch_counts_half() {
-        let mut pace = Pace::new(ms(1000), 0, None);
+        let mut pace = Pace::new(ms(1000), 0);
         pace.computed(100_000, ms(1000), ms(1000));
         pace.computed(100_000, ms(500), ms(1000));
         assert_eq!(pace.records, 110_666, "as if it had taken 750 ms");
@@ -295,7 +297,7 @@ mod tests {
 
     #[test]
     fn one_stall_is_soon_forgotten() {
-        let mut pace = Pace::new(ms(1000), 0, None);
+        let mut pace = Pace::new(ms(1000), 0);
         pace.computed(83_000, ms(830), ms(1000));
         pace.computed(83_000, ms(10_000), ms(1000));
         pace.computed(10_000, ms(100), ms(1000));
@@ -304,19 +306,19 @@ mod tests {
 
     #[test]
     fn a_start_goes_on_with_what_earlier_processes_have_managed() {
-        let first = |saved, planned| Pace::new(ms(1000), saved, planned).records(0) * 100 / PLANNED_PERCENT;
-        assert_eq!([first(0, None), first(60_000, None), first(900_000, None)], [25_000, 60_000, 100_000]);
-        assert_eq!([first(60_000, Some(10)), first(60_000, Some(300_000))], [60_000, 300_000]);
+        let first = |saved| Pace::new(ms(1000), saved).records(0) * 100 / PLANNED_PERCENT;
+        assert_eq!([0, 60_000, 900_000].map(first), [25_000, 60_000, 100_000]);
     }
 
     #[test]
     fn a_restart_computes_what_is_not_committed_up_to_a_batch_of_the_usual_size() {
-        let mut pace = Pace::new(ms(1000), 0, None);
+        let mut pace = Pace::new(ms(1000), 0);
         pace.computed(100_000, ms(800), ms(1000));
-        let restart_ms = |pace: &Pace, plans: &[u64]| pace.restart(plans.iter().copied()).as_millis();
+        let restart_ms = |pace: &Pace, plans: &[u64]| pace.restart(plans.iter().copied(), false).as_millis();
         assert_eq!(restart_ms(&pace, &[50_000, 100_000]), 500);
         assert_eq!(restart_ms(&pace, &[1000, 99_000]), 900);
         assert_eq!(restart_ms(&pace, &[]), 900, "the next batch is not planned yet");
+        assert_eq!(pace.restart([500_000].into_iter(), true), ms(1020), "a start plans a large batch again");
         pace.computed(10, ms(5), ms(1000));
         assert_eq!(restart_ms(&pace, &[100_000]), 904, "a small batch says little about records");
         (0..20).for_each(|_| pace.computed(0, ms(1), ms(1000)));
@@ -325,7 +327,7 @@ mod tests {
 
     #[test]
     fn a_slow_sink_gets_smaller_batches() {
-        let mut pace = Pace::new(ms(1000), 0, None);
+        let mut pace = Pace::new(ms(1000), 0);
         pace.computed(100_000, ms(1000), ms(1000));
         pace.done(Done { plans: 2, batches: 2, records: 200_000, took: ms(3000) });
         assert_eq!(pace.records(0), 95_450, "it keeps up");
@@ -342,7 +344,7 @@ mod tests {
     #[test]
     fn batches_that_keep_up_are_not_cut() {
         for interval in [ms(10), ms(100), Duration::from_secs(1), Duration::from_secs(60)] {
-            let mut pace = Pace::new(interval, 0, None);
+            let mut pace = Pace::new(interval, 0);
             for _ in 0..100 {
                 pace.computed(90_000, interval.mul_f64(0.95), interval);
                 pace.done(Done { plans: 1, batches: 1, records: 90_000, took: interval.mul_f64(1.9) });

@@ -370,7 +370,7 @@ impl Driver {
     /// Estimates how long a new process would take to go on if this one were killed now.
     fn crash_cost(&self) -> Duration {
         let uncommitted = self.journal.plans.after(self.machine.committed);
-        self.start_took + self.inputs.pace.restart(uncommitted.map(|plan| plan.records()))
+        self.start_took + self.inputs.pace.restart(uncommitted.map(|plan| plan.records()), self.may_plan_again())
     }
 
     /// Returns the number of batches that are due but not committed.

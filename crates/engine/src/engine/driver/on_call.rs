@@ -123,6 +123,7 @@ impl Driver {
     pub(super) fn all_orders(&self) -> Result<Vec<GivenOrder>> {
         let mut all = orders::read(self.state.directory.path())?;
         all.extend(self.resources.control.lock().orders.iter().cloned());
+        all.extend(self.alone.iter().flat_map(|alone| alone.log.letters()));
         Ok(all)
     }
 
@@ -137,11 +138,11 @@ impl Driver {
         if let Some(number) = replan {
             self.on_call.open[number].outcome = Some(self.replan(unplanned)?);
         }
-        self.withdraw_earlier_plans(unplanned)?;
+        self.withdraw_unfit_plans(unplanned)?;
         let (planned, outside) = (self.journal.planned(), self.contacts.outside.clone());
         self.on_call.fixed = self.fixed_until();
         // Another machine of a cluster lacks the plan that has failed.
-        self.on_call.until = Some(planned).filter(|planned| *planned > self.fixed_until() && self.member.is_none());
+        self.on_call.until = Some(planned).filter(|planned| *planned > self.on_call.fixed && self.member.is_none());
         for mut given in std::mem::take(&mut self.on_call.open) {
             let is_due = !self.has_expired(&given) && given.sought_after.is_none_or(|after| after >= planned);
             let is_sink = |name: &str| self.outputs.sinks.iter().any(|sink| *sink.name == *name);
@@ -214,6 +215,12 @@ impl Driver {
     }
 
     pub(super) fn store_order(&self, given: &GivenOrder) -> Result<()> {
+        if let Some(alone) = &self.alone {
+            alone.log.note_letter(given)?;
+            if given.letter.is_some() {
+                return Ok(());
+            }
+        }
         let (control, runtime) = (&self.resources.control, &self.clock.runtime);
         let Some(process) = control.process.as_ref().filter(|_| given.task.is_some()) else {
             return given.write(self.state.directory.path());

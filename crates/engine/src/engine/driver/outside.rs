@@ -143,7 +143,6 @@ impl Driver {
             tables,
             is_live: !is_fixed && batch >= self.journal.plans.answered(),
             is_news: batch > self.contacts.published,
-            keeps_calls: is_fixed,
             to_skip,
             lead_ms: self.journal.plans.get(batch).and_then(|plan| plan.lead_ms),
             run: self.journal.run,

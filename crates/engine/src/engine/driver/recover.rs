@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use super::Driver;
+use super::withdraw::is_large;
 use crate::engine::base::aside::beside;
 use crate::engine::base::machine::{Event, Machine};
 use crate::engine::base::manifest::{Additions, Manifest, SinkState};
@@ -37,10 +38,9 @@ impl Driver {
         let plans = &self.journal.plans;
         let is_copy = self.member.as_ref().is_some_and(|member| member.role.is_copy());
         let is_computed = |plan: &&BatchPlan| plan.records() > 0 && (plan.earlier.is_some() || !is_copy);
-        self.inputs.prefetch(
-            plans.after(plans.newest_sealed().unwrap_or_default()).find(is_computed),
-            &self.settings.application,
-        );
+        let unsealed = || plans.after(plans.newest_sealed().unwrap_or_default());
+        let stays = |plan: &&BatchPlan| plan.earlier.is_some() || !self.may_plan_again() || !unsealed().any(is_large);
+        self.inputs.prefetch(unsealed().find(is_computed).filter(stays), &self.settings.application);
         // The state is opened while the sinks wait for their servers. It is thrown away if the start is refused.
         let starts = self.outputs.starts(&self.settings.application, &self.journal, &self.state.directory);
         let Driver { outputs, journal, state, settings, member, .. } = self;
@@ -114,7 +114,6 @@ impl Driver {
         self.ask_role(role::Event::Starting { is_new })?;
         self.introduce_sinks(snapshot)?;
         self.create_note(committed);
-        self.inputs.pause_polling(self.has_records_to_replay());
         self.start_sources(unplanned)?;
         self.machine = Machine::new(self.machine.schedule(), snapshot, committed, self.journal.plans.planned());
         if !self.contacts.added.is_empty() {
@@ -151,6 +150,7 @@ impl Driver {
     fn start_sources(&mut self, mut unplanned: Vec<(BlockId, String)>) -> Result<()> {
         self.inputs.continue_after(&self.journal.plans, &self.journal.manifest);
         self.take_orders(&mut unplanned)?;
+        self.inputs.pause_polling(self.has_records_to_replay());
         let clock: Arc<dyn Clock> = self.clock.clock.clone();
         let context = SourceContext {
             settings: &self.settings,

@@ -11,6 +11,7 @@ use millpond_connector::time::BatchTime;
 
 use super::{Driver, Flow};
 use crate::engine::base::machine::Event;
+use crate::engine::base::pace::LARGEST_FIRST_PLAN;
 
 /// Interval at which a late stop looks whether a batch still waits for a service.
 const LOOK: Duration = Duration::from_millis(100);
@@ -100,18 +101,20 @@ impl Driver {
         Ok(format!("Withdrew {} plans after batch {after}", self.withdraw_at_start(after, unplanned)?))
     }
 
-    /// Withdraws the plans of an earlier release whose results cannot have been seen, so that today's code plans their input.
-    pub(super) fn withdraw_earlier_plans(&mut self, unplanned: &mut Vec<(BlockId, String)>) -> Result<()> {
-        // Only cursors show how far that release has come, and effects are made idempotent by their batch time.
-        if !self.has_cursors() || self.contacts.has_effects {
-            return Ok(());
-        }
+    /// Withdraws the plans that nobody can have seen, if a start would make them differently.
+    pub(super) fn withdraw_unfit_plans(&mut self, unplanned: &mut Vec<(BlockId, String)>) -> Result<()> {
         let after = self.kept_until(false);
-        if self.journal.plans.after(after).any(|plan| plan.earlier.is_some()) {
+        if self.may_plan_again() && self.journal.plans.after(after).any(|plan| plan.earlier.is_some() || is_large(plan))
+        {
             let plans = self.withdraw_at_start(after, unplanned)?;
-            tracing::info!(plans, %after, "the input of uncommitted batches is planned again after the upgrade");
+            tracing::info!(plans, %after, "the input of uncommitted batches is planned again");
         }
         Ok(())
+    }
+
+    /// Only cursors show how far an earlier release has come, and effects are made idempotent by their batch time.
+    pub(super) fn may_plan_again(&self) -> bool {
+        self.has_cursors() && !self.contacts.has_effects
     }
 
     /// Returns the number of withdrawn plans.
@@ -123,6 +126,11 @@ impl Driver {
         self.inputs.continue_after(&self.journal.plans, &self.journal.manifest);
         Ok(withdrawn.len())
     }
+}
+
+/// Returns whether a plan has more records than the first one of a start, which finds no key in memory and should commit soon.
+pub(super) fn is_large(plan: &BatchPlan) -> bool {
+    plan.sources.iter().any(|of| of.plan.blocks.is_empty() && of.plan.records > LARGEST_FIRST_PLAN)
 }
 
 fn blocks_of(plans: &[BatchPlan]) -> impl Iterator<Item = (BlockId, String)> {

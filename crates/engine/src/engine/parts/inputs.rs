@@ -152,8 +152,7 @@ impl Inputs {
                 needs_every_batch: parts.needs_every_batch,
                 longest_slide_ms: parts.longest_slide_ms,
             },
-            pace: Pace::new(settings.batch_interval, saved_records, plans.iter().map(BatchPlan::records).max())
-                .with_calls(in_flight, max_open),
+            pace: Pace::new(settings.batch_interval, saved_records).with_calls(in_flight, max_open),
             capacity: Some(Capacity::new(settings.batch_interval, proven, in_flight, settings.limits.batch())),
             arrivals: None,
             has_rates: settings.backpressure.is_some(),

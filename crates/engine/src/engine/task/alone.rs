@@ -26,7 +26,7 @@ const IDLE_CHECKPOINTS: u32 = 200;
 
 pub(crate) struct Alone {
     role: Role,
-    log: Arc<StoreLog>,
+    pub(crate) log: Arc<StoreLog>,
     uploader: Worker<Job>,
     speed: Arc<Speed>,
     runtime: Runtime,

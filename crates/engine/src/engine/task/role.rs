@@ -283,7 +283,7 @@ impl Owner {
             Event::Recovering => return Some(Command::AwaitSuccessor(std::mem::take(&mut self.patience))),
             // The record that named the newest checkpoint may have been aborted.
             Event::Recovered(committed) => (self.recorded, self.names_newest) = (committed, None),
-            Event::Checkpointed => {
+            Event::Checkpointed if !controls::broken("break-commit-before-upload") => {
                 self.due_uploads = (self.due_uploads + 1).min(2);
                 return (self.due_uploads == 1).then_some(Command::Upload);
             }

@@ -275,7 +275,7 @@ impl<K: Key + Clone, R: Value> Effects<K, R> {
             self.outside.check_new("requests", &self.name)?;
         }
         // Like output, committed calls stay as they are, even if the user accepts a replay that differs.
-        if !differs || self.outside.occasion().keeps_calls {
+        if !differs || self.outside.occasion().is_fixed {
             return Ok(recorded);
         }
         let entries = Vec::from_iter(calls.iter().map(|((key, request), call)| (&key[..], &*call.id, &request[..])));

@@ -43,8 +43,6 @@ pub(crate) struct Occasion {
     pub(crate) answers: Answers,
     /// A sink may have the batch, so it must come out as before.
     pub(crate) is_fixed: bool,
-    /// Its calls may have been sent.
-    pub(crate) keeps_calls: bool,
     /// The user has accepted that it may not come out so.
     pub(crate) may_differ: bool,
     /// The parts that the program lacked when it committed.

@@ -22,6 +22,7 @@ use super::object::{self, Head, Placed, name_of};
 use crate::engine::base::actor::Worker;
 use crate::engine::stored::checkpoints::{REQUESTS, make_empty};
 use crate::engine::stored::record::TaskRecord;
+use crate::orders::GivenOrder;
 
 /// An object takes no further entry beyond this size.
 const OBJECT_BYTES: usize = 4 << 20;
@@ -68,16 +69,11 @@ fn encode(entry: &LogEntry) -> Vec<u8> {
 }
 
 impl StoreLog {
-    /// Continues a fenced log that ends at `end`.
-    pub(super) fn open(
-        objects: Objects,
-        listed: Listed,
-        record: TaskRecord,
-        end: u128,
-        cache: PathBuf,
-    ) -> Result<Self> {
+    /// Continues a fenced log after the head of its newest object.
+    pub(super) fn open(objects: Objects, listed: Listed, newest: Head, cache: PathBuf) -> Result<Self> {
         make_empty(&cache)?;
-        let state = State { head: Head { record, span: end..end, void: Vec::new() }, listed, ..State::default() };
+        let head = Head { span: newest.span.end..newest.span.end, void: Vec::new(), ..newest };
+        let state = State { head, listed, ..State::default() };
         let shared = Arc::new(Shared { objects, cache, state: Mutex::new(state) });
         let own = shared.clone();
         let worker = Worker::start(&shared.objects.runtime, "millpond-log".into(), move |()| {
@@ -142,6 +138,20 @@ impl StoreLog {
     pub(crate) fn note(&self, change: impl FnOnce(&mut TaskRecord)) -> Result<()> {
         change(&mut self.shared.lock().head.record);
         self.write(Vec::new(), PATIENCE).map(drop)
+    }
+
+    pub(crate) fn letters(&self) -> Vec<GivenOrder> {
+        self.shared.lock().head.letters.clone()
+    }
+
+    /// Keeps an order as long as it has a dead letter, which must outlast the disk. Waits until the store has the change.
+    pub(crate) fn note_letter(&self, given: &GivenOrder) -> Result<()> {
+        let remove = || self.shared.lock().head.letters.extract_if(.., |kept| kept.id == given.id).count();
+        if given.letter.is_none() {
+            return if remove() > 0 { self.note(|_| ()) } else { Ok(()) };
+        }
+        self.shared.lock().head.letters.push(given.clone());
+        self.note(|_| ()).inspect_err(|_| _ = remove())
     }
 
     /// Deletes the objects before the one with this position.
@@ -216,7 +226,7 @@ impl Shared {
         }
         let Some(end) = entries.last().map(|(at, _)| at + 1) else { return Ok(()) };
         let (void, number) = (std::mem::take(&mut state.head.void), last(&state.listed) + 1);
-        let head = Head { record: state.head.record.clone(), span: state.head.span.start..end, void };
+        let head = Head { span: state.head.span.start..end, void, ..state.head.clone() };
         state.under_way_since = Some(self.objects.runtime.now());
         drop(state);
         entries.retain(|(_, entry)| !entry.is_empty());

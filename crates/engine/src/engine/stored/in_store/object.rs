@@ -6,8 +6,10 @@ use millpond_connector::bytes::{Reader, Writer};
 use millpond_connector::error::Result;
 
 use crate::engine::stored::record::TaskRecord;
+use crate::orders::GivenOrder;
 
-const VERSION: u8 = 1;
+/// The version of an object with letters. One without them has version 1.
+const VERSION: u8 = 2;
 
 pub(super) fn name_of(number: u64) -> String {
     format!("log.{number:020}")
@@ -25,6 +27,8 @@ pub(super) struct Head {
     pub(super) span: Range<u128>,
     /// Earlier entries whose appends have failed, although the store got them.
     pub(super) void: Vec<u128>,
+    /// The orders with a dead letter that no batch has committed yet.
+    pub(super) letters: Vec<GivenOrder>,
 }
 
 /// An entry: its position in the log, and where its kind and content are in the object.
@@ -32,10 +36,13 @@ pub(super) type Placed = (u128, Range<usize>);
 
 pub(super) fn encode(head: &Head, entries: &[(u128, Vec<u8>)]) -> Vec<u8> {
     let mut out = Writer::new();
-    out.u8(VERSION);
+    out.u8(if head.letters.is_empty() { 1 } else { VERSION });
     out.bytes(&head.record.encode());
     [head.span.start, head.span.end].iter().for_each(|at| out.fixed(&at.to_be_bytes()));
     out.list(&head.void, |out, at| out.fixed(&at.to_be_bytes()));
+    if !head.letters.is_empty() {
+        out.list(&head.letters, |out, letter| out.bytes(&letter.encode()));
+    }
     out.list(entries, |out, (at, entry)| {
         out.fixed(&at.to_be_bytes());
         out.bytes(entry);
@@ -50,10 +57,12 @@ pub(super) fn decode(bytes: &[u8]) -> Result<(Head, Vec<Placed>)> {
     if checksum != crc32fast::hash(body).to_le_bytes() {
         return Err(reader.broken("wrong checksum"));
     }
-    reader.version(VERSION)?;
+    let version = reader.version(VERSION)?;
     let position = |reader: &mut Reader<'_>| reader.fixed().map(u128::from_be_bytes);
     let record = TaskRecord::decode(reader.bytes()?)?;
-    let head = Head { record, span: position(&mut reader)?..position(&mut reader)?, void: reader.list(position)? };
+    let (span, void) = (position(&mut reader)?..position(&mut reader)?, reader.list(position)?);
+    let letters = if version > 1 { reader.list(|reader| GivenOrder::decode(reader.bytes()?))? } else { Vec::new() };
+    let head = Head { record, span, void, letters };
     let entries = reader.list(|reader| {
         let (at, entry) = (position(reader)?, reader.bytes()?);
         let start = entry.as_ptr().addr() - bytes.as_ptr().addr();
@@ -68,7 +77,7 @@ mod tests {
 
     #[test]
     fn version_1_keeps_its_layout_and_any_damage_is_noticed() {
-        let head = Head { record: TaskRecord::default(), span: 5..7, void: vec![4] };
+        let head = Head { span: 5..7, void: vec![4], ..Head::default() };
         let at = u128::to_be_bytes;
         let one = &1_u32.to_le_bytes()[..];
         let body =
@@ -81,5 +90,16 @@ mod tests {
             changed[place] ^= 1;
             assert!(decode(&changed).is_err() && decode(&bytes[..place]).is_err(), "{place}");
         }
+    }
+
+    #[test]
+    fn version_2_has_letters_before_the_entries() {
+        let letter = br#"{"version":4,"id":"1-a","given_ms":1,"task":null,"order":{"skip":{"source":"out","record":"5/1"}},"outcome":null,"sought_after":null,"letter":{"origin":"5/1","reason":"no","key":null,"value":[7],"headers":[]}}"#;
+        let letters = [&1_u32.to_le_bytes()[..], &(letter.len() as u32).to_le_bytes(), letter].concat();
+        let body = [&[2, 60, 0, 0, 0, 5][..], &[0; 59 + 32 + 4], &letters, &[0; 4]].concat();
+        let bytes = [&body[..], &crc32fast::hash(&body).to_le_bytes()].concat();
+        let (head, _) = decode(&bytes).expect("it is whole");
+        assert_eq!(head.letters[0].letter.as_ref().and_then(|letter| letter.value.clone()), Some(vec![7]));
+        assert_eq!(encode(&head, &[]), bytes);
     }
 }

@@ -244,9 +244,10 @@ impl<'a> Opening<'a> {
 impl Fenced<'_> {
     /// Returns the log, with all that follows the checkpoint of the directory.
     pub(crate) fn into_log(self, manifest: &Manifest) -> Result<StoreLog> {
-        let Fenced(Opening { objects, path, settings }, listed, Head { record, span, .. }) = self;
+        let Fenced(Opening { objects, path, settings }, listed, head) = self;
+        let record = &head.record;
         let (moves_in, cache) = (record.checkpoints.is_empty(), path.join(TRANSFER).join(prefix(&record.run) + "log"));
-        let log = StoreLog::open(objects.clone(), listed.clone(), record, span.end, cache)?;
+        let log = StoreLog::open(objects.clone(), listed.clone(), head, cache)?;
         if moves_in {
             log.import(&LocalBatchLog::new(&path.join("log"), settings.log_options()), manifest.log)?;
         } else {
