@@ -8,8 +8,8 @@ use crate::pipeline::{Kind, Pipeline};
 use crate::report::{self, Report};
 use crate::{
     Failure, batchwise, calls, checkpoint, csv_rows, event_close, event_count, files, kafka_latency, kafka_throughput,
-    keyed_count, kill, moves, postgres, postgres_changes, reads, recover, resident, shapes, tables, tasks, timeouts,
-    wal, window,
+    keyed_count, kill, large_batch, moves, postgres, postgres_changes, reads, recover, resident, shapes, tables, tasks,
+    timeouts, wal, window,
 };
 
 /// Measures Millpond. Prints one JSON object per run, on one line.
@@ -43,6 +43,8 @@ enum Workload {
     EventClose(event_close::Options),
     /// Time of a small batch with a large state in memory.
     Resident(resident::Options),
+    /// Memory of a batch whose changes and output exceed `memory`, and of a start from its result.
+    LargeBatch(large_batch::Options),
     /// Time of a batch in which a few of many keys time out.
     Timeouts(timeouts::Options),
     /// The cost of an operator with one key or with many, and that of missed batches.
@@ -115,6 +117,7 @@ impl Arguments {
                 Workload::EventCount(options) => event_count::run(options, directory.path())?,
                 Workload::EventClose(options) => event_close::run(options, directory.path())?,
                 Workload::Resident(options) => resident::run(options, directory.path())?,
+                Workload::LargeBatch(options) => large_batch::run(options, directory.path())?,
                 Workload::Timeouts(options) => timeouts::run(options, directory.path())?,
                 Workload::Checkpoint(options) => checkpoint::run(options, directory.path())?,
                 Workload::Stateless(options) => batchwise::stateless(options, directory.path())?,

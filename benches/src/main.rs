@@ -18,6 +18,7 @@ mod kafka_latency;
 mod kafka_throughput;
 mod keyed_count;
 mod kill;
+mod large_batch;
 mod moves;
 mod pauses;
 mod pipeline;

@@ -4,8 +4,9 @@
 
 use std::path::{Path, PathBuf};
 use std::process::Command;
-use std::time::Duration;
+use std::time::{Duration, UNIX_EPOCH};
 
+use millpond::event::Watermarks;
 use millpond::kafka::{KafkaSink, KafkaSource};
 use millpond::stream::Values;
 use millpond::{Cluster, Graph, Running, StreamingContext, milliseconds};
@@ -55,6 +56,8 @@ pub(crate) struct Options {
 enum Kept {
     /// All records, in a window of five batches.
     Window,
+    /// All records, in a join with a tenth of themselves by the time of their computation.
+    Join,
     /// One value of 1 MB for each task, which each batch changes.
     Model,
 }
@@ -168,6 +171,13 @@ impl Share {
             match keeps {
                 Some(Kept::Window) => {
                     records.clone().window("window", batch * 5, batch * 5).filter(|_| false).discard()
+                }
+                Some(Kept::Join) => {
+                    let now = |_: &_| u64::try_from(UNIX_EPOCH.elapsed().unwrap_or_default().as_millis()).unwrap_or(0);
+                    let events =
+                        records.clone().event_time("time", now, Watermarks::bounded_out_of_orderness(batch * 5));
+                    let others = events.clone().filter(|(key, _)| key.ends_with('7'));
+                    events.join_between("join", others, batch, batch).into_stream().discard();
                 }
                 Some(Kept::Model) => {
                     let learn = |lengths: Values<'_, usize>, model: Option<Vec<f32>>| {
