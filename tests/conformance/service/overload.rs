@@ -60,6 +60,30 @@ fn an_overloaded_stop_leaves_the_rest_to_the_next_start_without_an_incident() {
 }
 
 #[test]
+fn an_overloaded_stop_leaves_a_batch_as_a_function_has_seen_it() {
+    let (bench, seen) = (Bench::new(), Arc::new(Mutex::new(Vec::new())));
+    let pipeline = |pairs: Pairs<'_>, is_slow: bool| {
+        let seen = seen.clone();
+        pairs.clone().for_each_rdd(move |pairs, time| {
+            let count = pairs.count()?;
+            seen.lock().unwrap().push((time, count));
+            Ok(())
+        });
+        sums(if is_slow { slowly(pairs) } else { pairs }).sink("out", bench.collection.sink());
+    };
+    let life = Life::with(&bench, |builder| builder.graceful_stop_timeout(seconds(6)), &|pairs| pipeline(pairs, true));
+    life.begin(&[(100, 1); 150]);
+    until("the call", || !seen.lock().unwrap().is_empty());
+    life.pusher.push_blocking((100, 1)).unwrap();
+    life.running.stop_gracefully().expect_err("the batch takes too long, and must not be withdrawn");
+    life.running.await_termination_for(LIMIT).unwrap_err();
+
+    Life::start(&bench, &|pairs| pipeline(pairs, false)).batch(&[]);
+    let by_time = std::collections::BTreeSet::from_iter(seen.lock().unwrap().iter().copied());
+    assert_eq!(by_time.iter().map(|(_, count)| count).sum::<u64>(), 151, "{by_time:?}");
+}
+
+#[test]
 fn an_order_withdraws_even_what_a_function_has_seen_but_nothing_that_is_committed() {
     let bench = Bench::new();
     let pipeline = |pairs: Pairs<'_>, fails: bool| {

@@ -54,6 +54,11 @@ impl Driver {
             .map_or(kept, |plan| plan.last)
     }
 
+    /// Effects are made idempotent by their batch time, so a batch that they may have seen keeps its records.
+    fn kept_at_stop(&self) -> BatchTime {
+        self.kept_until(false).max(if self.contacts.has_effects { self.begun } else { BatchTime::default() })
+    }
+
     /// Tells the machine when a graceful stop has no time for further batches.
     pub(super) fn hurry_stop(&mut self) -> Flow {
         let now = self.clock.now();
@@ -66,11 +71,11 @@ impl Driver {
             self.clock.late_at = Some(now + LOOK);
             return Flow::Continue(());
         }
-        self.handle(Event::StopIsLate { kept: self.kept_until(false) })
+        self.handle(Event::StopIsLate { kept: self.kept_at_stop() })
     }
 
     pub(super) fn withdraw(&mut self, after: BatchTime) -> Result<Event> {
-        let after = after.max(self.kept_until(false));
+        let after = after.max(self.kept_at_stop());
         let withdrawn = self.journal.withdraw(after)?;
         blocks_of(&withdrawn).for_each(|(block, _)| self.inputs.unplanned.add(block));
         self.member.iter_mut().for_each(|member| member.probation.end(None));
