@@ -85,7 +85,7 @@ pub trait Learner<T>: Send + Sync + 'static {
     /// Updates the model with the result of all partitions.
     fn apply(&self, model: &mut Self::Model, batch: Self::Partial, pass: Pass) -> Next;
 
-    /// Returns whether all numbers of the model are finite. If not, all updates of the batch are discarded (ML6).
+    /// Returns whether all numbers of the model are finite. If not, the batch fails.
     fn is_finite(&self, model: &Self::Model) -> bool;
 
     /// Maximum number of passes over a batch. Default: 1. With more, the batch is kept in memory.

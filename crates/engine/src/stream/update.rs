@@ -172,7 +172,7 @@ impl<'g, K: Key, V: Send + 'static> DStream<'g, (K, V)> {
 
     /// Like [`update_active_by_key`](Self::update_active_by_key), but also outputs each key whose state it removes, with `None`.
     ///
-    /// A Kafka sink writes that as a tombstone. Both operators have the same state, so one can replace the other after a graceful stop.
+    /// A Kafka sink writes that as a tombstone. Both operators have the same state, so one can replace the other.
     ///
     /// ```
     /// # use millpond::prelude::*;

@@ -54,8 +54,8 @@ pub(crate) use self::discovery::{CURSOR_TOPIC_SUFFIX, MEMBERS_SUFFIX, TASK_TOPIC
 /// joins no consumer group, so a restart does not wait for a session timeout. It reads committed records only and picks
 /// up new partitions and topics.
 ///
-/// Batches refer to records by offset. After a crash the records are read again from the broker. Those of a compacted
-/// topic may be gone by then, so the source keeps them in the log. See [`keep_records_in_log`](Self::keep_records_in_log).
+/// Batches refer to records by offset. After a crash, those of a batch that is not committed are read again from the broker.
+/// See [`keep_records_in_log`](Self::keep_records_in_log).
 ///
 /// ```no_run
 /// use millpond_kafka::{KafkaSource, StartingOffsets};

@@ -75,7 +75,7 @@ use millpond_connector::time::BatchTime;
 /// without a line end waits until its file is [finished](FileSource::quiet_time). Files that are listed together hold the
 /// watermark until all of them are read.
 ///
-/// Keep a file until a checkpoint contains its last batch, by default 10 seconds later, because it is read again after a
+/// Keep a file until its last batch has committed, because a batch that has not is read again after a
 /// crash. The log stores the content of small files (see [`log_content_bytes`](FileSource::log_content_bytes)). You can
 /// delete those as soon as they have been read.
 ///
@@ -270,8 +270,8 @@ impl<T: Send + 'static> FileSource<T> {
 
     /// Maximum number of bytes of new files whose content is stored in the log, per batch. Default: 256 KiB.
     ///
-    /// You can delete or change these files as soon as they have been read. Larger files must remain until a checkpoint
-    /// contains their last batch. The effective maximum is 2 MiB per batch, or less if
+    /// You can delete or change these files as soon as they have been read. Larger files must remain until their
+    /// last batch has committed. The effective maximum is 2 MiB per batch, or less if
     /// `log_segment_bytes` is below 32 MiB. 0 stores no content.
     pub fn log_content_bytes(mut self, bytes: usize) -> Self {
         self.settings.content_bytes = bytes;

@@ -32,8 +32,8 @@ const REPORT_INTERVAL: Duration = Duration::from_secs(10);
 /// Receives the events of Flume agents, whose Avro sink connects to this source.
 ///
 /// A batch of events is acknowledged once it is in the log. An agent whose batch was not acknowledged sends it again. After a
-/// crash or a lost connection, only events whose acknowledgement was under way may come twice. Events over 3 MiB are skipped and
-/// reported.
+/// crash or a lost connection, only events whose acknowledgement was under way may come twice. An event over 3 MiB stops the pipeline
+/// by default.
 ///
 /// Choose a decoder last. With [`raw`](FlumeSource::raw), records have the headers of their event.
 ///

@@ -29,8 +29,8 @@ const LARGEST_RECORD_BYTES: usize = 8_000_000;
 /// Receives the records of a Kinesis stream, by default from the oldest one that it has.
 ///
 /// A record is in the log before it counts, together with the position in its shard. So a crash neither loses nor repeats a
-/// record. Records of a key keep their order, also while shards are split and merged. Records over 3 MiB are skipped and
-/// reported.
+/// record. Records of a key keep their order, also while shards are split and merged. A record over 3 MiB stops the pipeline
+/// by default.
 ///
 /// Choose a decoder last. With [`raw`](KinesisSource::raw), the key of a record is its partition key, if it has one.
 ///

@@ -16,8 +16,8 @@ use crate::policy::{self, Access};
 /// Receives the messages of topics from an MQTT broker, with quality of service 1.
 ///
 /// A message is acknowledged once it is in the log, and the broker keeps it until then, even while no process runs. After a
-/// crash or a lost connection, only messages whose acknowledgement was under way may come twice. Messages over 3 MiB are
-/// skipped and reported. A broker whose queue is full drops messages without telling its client.
+/// crash or a lost connection, only messages whose acknowledgement was under way may come twice. A message over 3 MiB
+/// stops the pipeline by default. A broker whose queue is full drops messages without telling its client.
 ///
 /// Choose a decoder last. With [`raw`](MqttSource::raw), records have the topic of their message.
 ///

@@ -8,6 +8,7 @@
 //! spill/         persisted `Rdd`s that did not fit in memory; deleted at every start
 //! transfer/      files on their way to or from an object store; deleted at every start
 //! sink-NAME/     files of a sink, if it keeps any; only the sink changes them
+//! orders/        the orders of the person on call, with their outcomes
 //! note           the committed batch, for users; nothing depends on it
 //! ```
 
