@@ -69,6 +69,10 @@ impl Killed {
                 // and the next start refuses the file. If both processes end before that, the judge's verification
                 // marks it.
                 said if said.contains("marked bad") => Stopped::WithError(said),
+                // The first process has ended before its verification, and a checkpoint of the second reads the damaged block.
+                said if said.contains("exited with an error") && said.contains("block checksum mismatch") => {
+                    Stopped::WithError(said)
+                }
                 said => Stopped::Otherwise(said),
             });
         }
