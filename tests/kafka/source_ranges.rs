@@ -124,6 +124,8 @@ fn h5_a_batch_gets_what_compaction_has_left_unless_it_is_committed() {
     let error = expect_error(input.source.read(&plan).expect("a partition")[0].compute(&mut Got::of_committed_batch()));
     assert_eq!(error.kind(), ErrorKind::Restore);
     assert!(error.to_string().contains("2 of the 3 records"), "{error}");
+    // Compaction does not make a partition shorter.
+    assert_eq!(expect_error(input.read(&range(&like, 3, 9, 6))).kind(), ErrorKind::Restore);
 }
 
 #[test]

@@ -2,8 +2,8 @@
 //!
 //! A range ends one past its last record. The next offsets may belong to aborted records, which are never delivered. A
 //! replay therefore ends with the record at `end - 1`, at the first record after the range, or at the end of the
-//! partition. Records that are missing at its start were lost (H5). Those inside it were compacted, which only matters if the batch is
-//! committed.
+//! partition. Records that are missing at its start or beyond the end of the partition were lost (H5). Those inside it were
+//! compacted, which only matters if the batch is committed.
 //!
 //! One consumer serves all partitions. Each partition has its own queue, so that tasks can read in parallel.
 //! Consecutive ranges of a partition need no seek, unless it was paused between them.
@@ -171,12 +171,12 @@ impl Replayer {
             // Without a seek, librdkafka can take a second to notice that a partition is resumed.
             self.go_to(&mut partition, wanted, wanted.start)?;
         }
-        let found = self.read_on(&mut partition, wanted, each)?;
+        let (found, reaches_end) = self.read_on(&mut partition, wanted, each)?;
         partition.at = Some(wanted.end);
         if self.partitions.lock().unwrap_or_else(PoisonError::into_inner).len() > FETCHED_AHEAD {
             self.pause(&mut partition, wanted, true)?;
         }
-        let may_be_compacted = !is_committed && low <= wanted.start;
+        let may_be_compacted = !is_committed && low <= wanted.start && reaches_end;
         let planned = wanted.planned.filter(|planned| *planned < found || !may_be_compacted);
         let records = *wanted.records.get_or_init(|| planned.unwrap_or(found));
         if found != records && self.options.lost == DataLoss::Stop {
@@ -309,7 +309,7 @@ impl Replayer {
             return Ok(None);
         }
         // The deleted offsets may only have been markers. Reading compares the number of records with the plan.
-        let is_counted = found.low < wanted.end && wanted.records.get().is_some();
+        let is_counted = found.low < wanted.end && wanted.expected().is_some();
         if found.low > wanted.start && !is_counted {
             self.accept(self.begins_late(wanted, found.low))?;
             if found.low >= wanted.end {
@@ -339,7 +339,8 @@ impl Replayer {
         Ok(())
     }
 
-    fn read_on(&self, partition: &mut Partition, wanted: &Wanted, each: &mut Visit<'_>) -> Result<u64> {
+    /// Returns the number of records, and whether the partition reaches the end of the range.
+    fn read_on(&self, partition: &mut Partition, wanted: &Wanted, each: &mut Visit<'_>) -> Result<(u64, bool)> {
         let mut found = 0;
         let mut deadline = after(self.options.broker_timeout);
         let mut arrived: Vec<Fetched> = Vec::new();
@@ -377,8 +378,9 @@ impl Replayer {
                     Err((code, _, text)) => self.bearable(wanted, code, &text)?,
                 }
             }
-            if complete || partition.end_met >= wanted.end || (has_stalled && self.has_ended(wanted)?) {
-                return Ok(found);
+            complete |= partition.end_met >= wanted.end;
+            if complete || (has_stalled && self.has_ended(wanted)?) {
+                return Ok((found, complete));
             }
             if Instant::now() >= deadline {
                 let (limit, name) = (self.options.broker_timeout, wanted.name());
@@ -388,7 +390,7 @@ impl Replayer {
             }
             serve(&self.consumer);
             // Fetch little beyond the range: it would stay in memory until the partition's next range.
-            let left = wanted.records.get().map_or(FETCH as u64, |records| records.saturating_sub(found));
+            let left = wanted.expected().map_or(FETCH as u64, |records| records.saturating_sub(found));
             let most = left.clamp(2, FETCH as u64) as usize;
             for_server(|| partition.queue.fetch(most, FETCH_WAIT, |fetched| arrived.push(fetched)));
         }
