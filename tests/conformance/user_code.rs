@@ -46,8 +46,6 @@ fn expected(place: Place) -> (Outcome, Option<Outcome>, &'static str) {
         Place::Task => (Recovers, Some(Recovers), "operator `"),
         Place::TaskEnd => (Recovers, None, "operator `"),
         Place::Output => (Recovers, Some(Recovers), "output `"),
-        Place::Freeze => (Recovers, Some(Recovers), "operator `sums`"),
-        Place::Evict => (Recovers, None, "checkpoint of batch"),
         Place::OpenState => (Stops, None, "operator `sums`"),
         Place::SourceStart | Place::SourceStopReceiving => (Stops, Some(Stops), "source `in`"),
         Place::SourcePendingSince | Place::SourcePlan => (Stops, Some(Recovers), "source `in`"),
@@ -269,9 +267,7 @@ impl World {
             faults.push(fault.clone());
             faults.len() - 1
         };
-        // With results, the recovery saves the state that these have failed to save.
-        let replays = matches!(place, Place::Freeze | Place::Evict);
-        let bench = Bench { directory: directory(), replays, ..Bench::new() };
+        let bench = Bench { directory: directory(), ..Bench::new() };
         let files = bench.directory.path().join("files");
         std::fs::create_dir(&files).expect("made");
         std::fs::write(files.join("one"), "1000000\n").expect("written");
@@ -322,9 +318,8 @@ impl World {
         });
         all.clone().for_each_rdd(move |_, _| looked_at.strike().map_err(Into::into));
         all.clone().sink("out", Encoded(Faulty(self.bench.collection.sink(), fault()), Json));
-        // Use values that exceed the memory limit.
-        let large = self.fault.place == Place::Evict && self.fault.left.load(Ordering::SeqCst) > 0;
-        let (world, ballast) = (self.number, "x".repeat(if large { 1_500_000 } else { 0 }));
+        // Only large states stay decoded until they are closed.
+        let (world, ballast) = (self.number, "x".repeat(2000));
         let sums = all.map(|n| (0_u8, n)).update_active_by_key("sums", move |new, old: Option<Total>| {
             Some(Total(world, old.map_or(0, |old| old.1) + new.sum(), ballast.clone()))
         });
@@ -347,8 +342,7 @@ impl World {
             Backpressure::estimators(move |_, _| Ok(Box::new(Faulty((), fault.clone())) as Box<dyn RateEstimator>));
         let builder = self.bench.builder().checkpoint_interval(seconds(1)).align_sources(minutes(1));
         let builder = builder.backpressure(estimators);
-        let memory = if self.fault.place == Place::Evict { 1 << 20 } else { 64 << 20 };
-        let builder = builder.memory(2 * memory).listener(Faulty((), self.fault.clone()));
+        let builder = builder.memory(128 << 20).listener(Faulty((), self.fault.clone()));
         let (context, pusher) = builder.open_with(|graph| self.describe(graph))?;
         let running = context.start()?;
         let work = || {

@@ -43,7 +43,7 @@ pub struct Status {
     pub state: Vec<StateOfOperator>,
     /// The operators over event time.
     pub event_times: Vec<EventTime>,
-    /// Memory used for decoded state.
+    /// Memory used for state.
     pub memory: Memory,
     /// What the application waits for at this moment.
     pub waits: Vec<Wait>,

@@ -6,7 +6,7 @@ use millpond_connector::bytes::Reader;
 use xxhash_rust::xxh3::Xxh3;
 
 use crate::bulk_load::BulkLoad;
-use crate::changes::{ROWS, SUMMARY};
+use crate::changes::{ROWS, SUMMARY, take_row};
 use crate::error::{Error, Result};
 use crate::rows::Rows;
 use crate::snapshot::{Manifest, OperatorRecord};
@@ -27,18 +27,6 @@ pub struct Applying<'s> {
 
 fn damaged() -> Error {
     Error::corrupt("logged changes of the state are damaged")
-}
-
-fn take_number(bytes: &mut &[u8]) -> Option<usize> {
-    let length = bytes.iter().take(5).position(|byte| *byte < 0x80)? + 1;
-    let digits = bytes.split_off(..length)?;
-    Some(digits.iter().rev().fold(0, |number, digit| number << 7 | usize::from(digit & 0x7f)))
-}
-
-/// Returns the next full key with its stored value, which is empty for a removal.
-fn take_row<'b>(bytes: &mut &'b [u8]) -> Option<(&'b [u8], &'b [u8])> {
-    let (key, value) = (take_number(bytes)?, take_number(bytes)?);
-    Some((bytes.split_off(..key)?, bytes.split_off(..value)?))
 }
 
 impl Applying<'_> {

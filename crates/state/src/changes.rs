@@ -5,7 +5,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs::File;
-use std::io::{BufReader, Read, Seek, Write};
+use std::io::{Read, Seek, Write};
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -14,9 +14,7 @@ use millpond_connector::bytes::Writer;
 use millpond_connector::controls;
 
 use crate::error::{Error, Result};
-use crate::place::Place;
-use crate::prefetch::AHEAD;
-use crate::rows::{SHARD_BYTES, StoredForm};
+use crate::rows::SHARD_BYTES;
 use crate::shared::Shared;
 use crate::store::{StateStore, lock};
 use crate::task::Core;
@@ -39,15 +37,15 @@ pub(crate) struct Logging {
     key_shapes: BTreeMap<String, Option<String>>,
 }
 
-/// The rows of the current task. They reach the log only if it succeeds.
+/// Rows of the current task on their way to the log and the view, which they reach only if it succeeds.
 #[derive(Default)]
 pub(crate) struct Staged {
     rows: Vec<u8>,
-    value: Vec<u8>,
     /// Earlier rows, with the length of each chunk.
     file: Option<(PathBuf, File, Vec<usize>)>,
 }
 
+#[inline]
 fn push_number(out: &mut Vec<u8>, mut number: usize) {
     while number >= 0x80 {
         out.push(number as u8 | 0x80);
@@ -56,29 +54,35 @@ fn push_number(out: &mut Vec<u8>, mut number: usize) {
     out.push(number as u8);
 }
 
+fn take_number(bytes: &mut &[u8]) -> Option<usize> {
+    let length = bytes.iter().take(5).position(|byte| *byte < 0x80)? + 1;
+    let digits = bytes.split_off(..length)?;
+    Some(digits.iter().rev().fold(0, |number, digit| number << 7 | usize::from(digit & 0x7f)))
+}
+
+/// Returns the next full key with its stored value, which is empty for a removal.
+pub(crate) fn take_row<'b>(bytes: &mut &'b [u8]) -> Option<(&'b [u8], &'b [u8])> {
+    let (key, value) = (take_number(bytes)?, take_number(bytes)?);
+    Some((bytes.split_off(..key)?, bytes.split_off(..value)?))
+}
+
 impl Staged {
-    /// Adds a row, if changes are logged.
+    pub(crate) fn reserve(&mut self, bytes: usize) {
+        self.rows.reserve(bytes.min(STAGED_BYTES + STAGED_BYTES / 8));
+    }
+
     #[inline]
-    pub(crate) fn push(
-        &mut self,
-        shared: &Shared,
-        (shard, key): (u16, &[u8]),
-        value: &dyn Place,
-        form: &StoredForm,
-    ) -> Result<()> {
-        if !shared.logs_changes.load(Ordering::Relaxed) {
-            return Ok(());
-        }
-        self.value.clear();
-        if !value.is_none() {
-            form.encode(value, &mut self.value)?;
-        }
+    pub(crate) fn push(&mut self, shard: u16, key: &[u8], stored: &[u8]) {
         push_number(&mut self.rows, SHARD_BYTES + key.len());
-        push_number(&mut self.rows, self.value.len());
+        push_number(&mut self.rows, stored.len());
         self.rows.extend_from_slice(&shard.to_be_bytes());
         self.rows.extend_from_slice(key);
-        self.rows.extend_from_slice(&self.value);
-        if self.rows.len() >= STAGED_BYTES { self.spill(shared) } else { Ok(()) }
+        self.rows.extend_from_slice(stored);
+    }
+
+    #[inline]
+    pub(crate) fn is_full(&self) -> bool {
+        self.rows.len() >= STAGED_BYTES
     }
 
     #[cold]
@@ -97,18 +101,19 @@ impl Staged {
         Ok(())
     }
 
-    fn for_each_chunk(&mut self, mut each: impl FnMut(&[u8])) -> Result<()> {
+    /// Removes all rows, and passes them on in chunks.
+    fn drain(&mut self, mut each: impl FnMut(&[u8])) -> Result<()> {
         if let Some((path, file, lengths)) = &mut self.file {
             file.rewind().map_err(|error| Error::io("read", path, error))?;
-            let mut file = BufReader::new(file);
-            for length in lengths {
-                self.value.resize(*length, 0);
-                file.read_exact(&mut self.value).map_err(|error| Error::io("read", path, error))?;
-                each(&self.value);
+            for length in lengths.drain(..) {
+                let mut chunk = vec![0; length];
+                file.read_exact(&mut chunk).map_err(|error| Error::io("read", path, error))?;
+                each(&chunk);
             }
         }
         if !self.rows.is_empty() {
             each(&self.rows);
+            self.rows.clear();
         }
         Ok(())
     }
@@ -122,33 +127,33 @@ impl Drop for Staged {
 }
 
 impl Core {
-    /// Encodes the rows that the task has changed in memory. The task is still open afterwards.
-    pub(crate) fn stage_changes(&mut self) -> Result<()> {
-        let (entries, shared) = (&self.table.entries, &self.operator.shared);
-        let count = if shared.logs_changes.load(Ordering::Relaxed) { entries.changes() } else { 0 };
-        for number in 0..count {
-            if number + AHEAD < count {
-                entries.prefetch(entries.changed_slot(number + AHEAD));
-            }
-            let entry = &entries[entries.changed_slot(number) as usize];
-            let pushed = self.staged.push(shared, (entry.shard, entry.key.as_bytes()), &entry.value, &self.form);
-            pushed.map_err(|error| error.context(self.operator.named()))?;
-        }
-        Ok(())
+    /// Returns whether there is a log or a view for changed rows.
+    pub(crate) fn are_rows_wanted(&self) -> bool {
+        self.served.is_some() || self.operator.shared.logs_changes.load(Ordering::Relaxed)
     }
 
-    /// Passes the rows of a task that has succeeded to the log.
-    pub(crate) fn log_staged(&mut self) -> Result<()> {
-        if self.staged.rows.is_empty() && self.staged.file.is_none() {
-            return Ok(());
+    /// Adds a changed row that does not stay in memory.
+    pub(crate) fn stage(&mut self, shard: u16, key: &[u8], stored: &[u8]) -> Result<()> {
+        if self.are_rows_wanted() {
+            self.staged.push(shard, key, stored);
         }
-        let (name, mut logging) = (&self.operator.name, lock(&self.operator.shared.logging));
-        let Some(log) = logging.log.clone() else { return Ok(()) };
-        if !logging.changed.contains(name) {
-            logging.changed.insert(name.clone());
-        }
-        let head = head(ROWS, name);
-        self.staged.for_each_chunk(|rows| log(&[head.as_bytes(), rows]))
+        if self.staged.is_full() { self.staged.spill(&self.operator.shared) } else { Ok(()) }
+    }
+
+    /// Passes the rows of a task that has succeeded to the log and to the view.
+    pub(crate) fn pass_on_staged(&mut self) -> Result<()> {
+        let (name, shared) = (&self.operator.name, &self.operator.shared);
+        self.staged.drain(|rows| {
+            if let Some(served) = &mut self.served {
+                served.push(rows, shared.collected_limit_bytes());
+            }
+            let mut logging = lock(&shared.logging);
+            let Some(log) = &logging.log else { return };
+            log(&[head(ROWS, name).as_bytes(), rows]);
+            if !logging.changed.contains(name) {
+                logging.changed.insert(name.clone());
+            }
+        })
     }
 }
 

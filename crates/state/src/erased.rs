@@ -1,20 +1,18 @@
 //! An operator for code that does not know the type of its values: the store, and readers between batches.
 
+use std::ops::{Deref, DerefMut};
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
-use millpond_connector::guard::{self, Place};
-use parking_lot::{MappedMutexGuard, MutexGuard};
+use parking_lot::{ArcMutexGuard, Mutex, MutexGuard, RawMutex};
 
-use crate::error::{Error, Result};
-use crate::freeze::FrozenPart;
+use crate::error::Result;
 use crate::hash;
 use crate::key::KeyBytes;
 use crate::notable::{Measure, Notable};
-use crate::shared::{Eviction, OperatorShared, PoisonOnPanic};
+use crate::shared::{Eviction, OperatorShared};
 use crate::slot::Slot;
 use crate::task::Core;
-use crate::values::Locks;
 use crate::view::{Found, View};
 use crate::visit::IsRemoved;
 
@@ -23,16 +21,33 @@ use crate::visit::IsRemoved;
 pub struct AnyOperator {
     pub(crate) shared: Arc<OperatorShared>,
     /// Their mutexes are never poisoned: the guard of a panicking task rolls back, so the partition stays consistent.
-    pub(crate) partitions: Box<[Locks]>,
+    pub(crate) partitions: Box<[Arc<Mutex<Core>>]>,
     view: Option<View>,
 }
 
-/// A [`PartitionGuard`](crate::PartitionGuard) of any type.
-struct Task<'a>(MappedMutexGuard<'a, Core>);
+/// A partition that a task has locked. Dropping it rolls back what the task has not committed.
+pub(crate) struct Task(ArcMutexGuard<RawMutex, Core>);
 
-impl Drop for Task<'_> {
+impl Deref for Task {
+    type Target = Core;
+
+    #[inline]
+    fn deref(&self) -> &Core {
+        &self.0
+    }
+}
+
+impl DerefMut for Task {
+    #[inline]
+    fn deref_mut(&mut self) -> &mut Core {
+        &mut self.0
+    }
+}
+
+impl Drop for Task {
     fn drop(&mut self) {
-        self.0.leave();
+        self.end_task();
+        self.operator.shared.tasks.fetch_sub(1, Ordering::AcqRel);
     }
 }
 
@@ -41,26 +56,26 @@ impl AnyOperator {
     pub(crate) fn new(operator: OperatorShared, is_served: bool, batch: u64) -> Self {
         let shared = Arc::new(operator);
         let partitions = (0..shared.shared.options.partitions)
-            .map(|index| (shared.of.partition)(shared.clone(), index, is_served))
+            .map(|index| Arc::new(Mutex::new(Core::new(shared.clone(), index, is_served))))
             .collect();
         shared.shared.served.fetch_add(is_served.into(), Ordering::Relaxed);
-        AnyOperator { view: is_served.then(|| View::new(batch, &*(shared.of.empty)())), shared, partitions }
+        AnyOperator { view: is_served.then(|| View::new(batch)), shared, partitions }
     }
 
-    fn lock(&self, index: usize) -> MappedMutexGuard<'_, Core> {
-        MutexGuard::map(self.partitions[index].0.lock(), |partition| partition.core())
+    pub(crate) fn lock(&self, index: usize) -> MutexGuard<'_, Core> {
+        self.partitions[index].lock()
     }
 
-    pub(crate) fn try_lock(&self, index: usize) -> Option<MappedMutexGuard<'_, Core>> {
-        Some(MutexGuard::map(self.partitions[index].0.try_lock()?, |partition| partition.core()))
+    pub(crate) fn try_lock(&self, index: usize) -> Option<MutexGuard<'_, Core>> {
+        self.partitions[index].try_lock()
     }
 
-    fn each(&self) -> impl Iterator<Item = MappedMutexGuard<'_, Core>> {
+    fn each(&self) -> impl Iterator<Item = MutexGuard<'_, Core>> {
         (0..self.partitions.len()).map(|index| self.lock(index))
     }
 
-    fn task(&self, index: usize) -> Task<'_> {
-        let task = Task(self.lock(index));
+    pub(crate) fn task(&self, index: usize) -> Task {
+        let task = Task(self.partitions[index].lock_arc());
         self.shared.shared.tasks.fetch_add(1, Ordering::AcqRel);
         task
     }
@@ -76,22 +91,28 @@ impl AnyOperator {
         };
         let mut places: Vec<(usize, u64, usize)> = keys.iter().enumerate().map(place).collect();
         places.sort_unstable();
+        let (form, mut value) = (self.shared.form(), (self.shared.of.empty)());
         for places in places.chunk_by(|one, other| one.0 == other.0) {
-            let partition = &mut self.task(places[0].0).0;
+            let mut partition = self.task(places[0].0);
             let slots: Vec<Slot> =
                 places.iter().map(|&(_, hash, number)| partition.slot(hash, keys[number].as_bytes())).collect();
-            if !partition.misses.is_empty() && partition.check_spills().is_err() {
-                return Ok(false);
+            if !partition.misses.is_empty() {
+                if partition.check_spills().is_err() {
+                    return Ok(false);
+                }
+                partition.load_misses(&mut |_, stored| form.decode_into(stored, &mut *value))?;
             }
-            partition.load_misses()?;
-            places
-                .iter()
-                .zip(slots)
-                .for_each(|(&(_, _, number), slot)| found(number, partition.table.entries[slot.index()].value.get()));
-            partition.rollback_task();
+            for (&(_, _, number), slot) in places.iter().zip(slots) {
+                let (kept, (stored, entry)) = (partition.kept.lock(), partition.stored(slot));
+                let kept = entry.and_then(|entry| kept.get(entry));
+                if kept.is_none() {
+                    form.decode_into(stored, &mut *value).map_err(|error| self.shared.unreadable(error))?;
+                }
+                found(number, kept.or(value.get()));
+            }
+            partition.end_task();
             // An eviction meanwhile has left this partition out.
             if self.shared.shared.is_over() {
-                let _poison = PoisonOnPanic(&self.shared.shared);
                 partition.evict_share(self.shared.shared.eviction(0));
             }
         }
@@ -103,58 +124,21 @@ impl AnyOperator {
     }
 
     pub fn note(&self, partition: usize, measure: Measure, key: &KeyBytes, amount: u64) {
-        self.lock(partition).notable.note(measure, key, amount);
+        self.lock(partition).notable.note(measure, key.as_bytes(), amount);
     }
 
     /// Removes keys of a partition, as a task of its own.
     pub fn remove_where(&self, partition: usize, is_removed: IsRemoved<'_>) -> millpond_connector::Result<()> {
-        let partition = &mut self.task(partition).0;
+        let partition = &mut self.task(partition);
         partition.remove_where(is_removed)?;
-        Ok(partition.commit_task()?)
-    }
-
-    /// `settled` says that all earlier freezes have been written to the database.
-    pub(crate) fn freeze_partition(&self, index: usize, freeze: u64, settled: bool) -> Result<FrozenPart> {
-        let mut partition = self.lock(index);
-        if settled {
-            partition.forget_removed();
-        }
-        partition.freeze(freeze)?;
-        let shared = &self.shared.shared;
-        if shared.is_over() {
-            // Before the next batch, so that its changes find room.
-            partition.encode_frozen()?;
-        }
-        let mut part = FrozenPart::new(std::mem::take(&mut partition.spills), shared);
-        partition.take_encoded(freeze).map_or(Ok(()), |rows| part.add(rows))?;
-        Ok(part)
-    }
-
-    /// Encodes the next frozen changes, and moves all to `part` at the end. Returns false if a task has locked the partition,
-    /// unless `waits` is set.
-    pub(crate) fn encode_partition(
-        &self,
-        index: usize,
-        freeze: u64,
-        part: &mut FrozenPart,
-        waits: bool,
-    ) -> Result<bool> {
-        let partition = if waits { Some(self.lock(index)) } else { self.try_lock(index) };
-        let Some(mut partition) = partition else { return Ok(false) };
-        let encoded = guard::call(Place::Freeze, || partition.encode_portion());
-        encoded.map_err(|panic| Error::from(panic).context(format_args!("operator `{}`", self.shared.name)))??;
-        let rows = partition.take_encoded(freeze);
-        // Otherwise this thread would have the lock again before a waiting task wakes up.
-        MappedMutexGuard::unlock_fair(partition);
-        rows.map_or(Ok(()), |rows| part.add(rows))?;
-        Ok(true)
+        partition.apply_changes()?;
+        Ok(partition.end_commit()?)
     }
 
     /// Evicts a partition's share, unless a task holds it.
     pub(crate) fn evict_partition(&self, index: usize, eviction: Eviction) {
         // If a task holds the partition, that task frees memory when it ends.
         if let Some(mut partition) = self.try_lock(index) {
-            let _poison = PoisonOnPanic(&self.shared.shared);
             partition.evict_share(eviction);
         }
     }

@@ -23,47 +23,45 @@ impl Core {
             let outcome = self.spill_changes();
             shared.guard(outcome)?;
         }
-        self.shrink_lists();
+        self.dirty.shrink_to_fit();
         self.report();
         Ok(())
     }
 
     /// Evicts this partition's share of clean keys. Does nothing while a freeze is pending.
     pub(crate) fn evict_share(&mut self, Eviction { from_bytes, to_bytes }: Eviction) {
-        if self.operator.shared.is_frozen() || self.task_open() || from_bytes <= to_bytes {
+        if self.operator.shared.is_frozen() || from_bytes <= to_bytes {
             return;
         }
         let target_bytes = u128::from(self.bytes()) * u128::from(to_bytes) / u128::from(from_bytes);
-        self.shrink_lists();
+        self.kept.get_mut().clear();
         self.evict_to(target_bytes as u64);
         self.report();
     }
 
     fn evict_to(&mut self, target_bytes: u64) {
-        debug_assert!(self.unsaved.is_empty(), "evictions wait until frozen changes are written");
         let table_bytes = self.table.bytes();
         let each = ((self.bytes() - self.evicted.bytes() as u64) / self.table.len().max(1) as u64).max(1);
         let mut excess = self.bytes().saturating_sub(target_bytes).div_ceil(each);
         let (mut forgotten, is_noted) = (Vec::new(), !matches!(self.evicted, Evicted::Unknown));
-        let second_pass = (self.slots_with(OCCUPIED | DIRTY | REFERENCED, OCCUPIED).count() as u64) < excess;
-        for slot in 0..self.table.entries.len() {
-            let entry = &mut self.table.entries[slot];
+        let second_pass = (self.positions_with(OCCUPIED | DIRTY | REFERENCED, OCCUPIED).count() as u64) < excess;
+        for entry in &mut self.table.entries {
             if entry.flags & (OCCUPIED | DIRTY) != OCCUPIED {
                 continue;
             }
             let spared = entry.flags & REFERENCED != 0 && !second_pass;
             entry.flags &= !REFERENCED;
-            if entry.value.is_none() {
+            if entry.row.stored().is_empty() {
                 entry.flags = 0;
             } else if excess > 0 && !spared {
                 (excess, entry.flags) = (excess - 1, 0);
-                forgotten.extend(is_noted.then(|| key_hash(entry.key.as_bytes())));
+                forgotten.extend(is_noted.then(|| key_hash(entry.row.key())));
             }
         }
         self.table.close_gaps();
         self.note_evicted(&forgotten, table_bytes);
         self.removed = Vec::new();
-        self.dirty = self.slots_with(self.dirty_flag, self.dirty_flag).collect();
+        self.dirty = self.positions_with(DIRTY, DIRTY).collect();
     }
 
     /// A new filter goes by the size that the table had. It keeps its size when its partition shrinks.
@@ -75,26 +73,26 @@ impl Core {
         self.evicted.add(hashes, limit_bytes);
     }
 
-    /// Returns the slots that have these of the flags in `mask`.
-    fn slots_with(&self, mask: u8, flags: u8) -> impl Iterator<Item = u32> {
+    /// Returns the entries that have these of the flags in `mask`.
+    fn positions_with(&self, mask: u8, flags: u8) -> impl Iterator<Item = u32> {
         (0..self.table.entries.len() as u32)
-            .filter(move |slot| self.table.entries[*slot as usize].flags & mask == flags)
+            .filter(move |position| self.table.entries[*position as usize].flags & mask == flags)
     }
 
     /// Moves all changes since the last freeze to a sorted file. Their keys cannot be looked up until the file is
     /// ingested.
     fn spill_changes(&mut self) -> Result<()> {
         let table_bytes = self.table.bytes();
-        // Slots change their numbers.
-        self.encode_frozen()?;
-        let mut rows = Rows::with_capacity(self.dirty.len());
+        // Entries change their positions.
+        self.kept.get_mut().clear();
+        let mut rows = Rows::with_capacity(self.dirty.len(), self.table.usual_row_bytes());
         let mut forgotten = Vec::new();
-        for slot in self.dirty.drain(..) {
-            let entry = &mut self.table.entries[slot as usize];
+        for position in self.dirty.drain(..) {
+            let entry = &mut self.table.entries[position as usize];
             if entry.flags & OCCUPIED != 0 && entry.flags & DIRTY != 0 {
-                rows.push(entry.shard, entry.key.as_bytes(), Some(&entry.value), &self.form)?;
+                rows.push(entry.shard, entry.row.key(), entry.row.stored())?;
                 entry.flags &= !OCCUPIED;
-                forgotten.push(key_hash(entry.key.as_bytes()));
+                forgotten.push(key_hash(entry.row.key()));
             }
         }
         tracing::debug!(
@@ -106,8 +104,8 @@ impl Core {
         let file = spill_rows(&self.operator.shared, rows)?;
         self.spills.extend(file);
         self.table.close_gaps();
-        let is_removed = |slot: &u32| self.table.entries[*slot as usize].value.is_none();
-        self.removed = self.slots_with(DIRTY | STORED, STORED).filter(is_removed).collect();
+        let is_removed = |position: &u32| self.table.entries[*position as usize].row.stored().is_empty();
+        self.removed = self.positions_with(DIRTY | STORED, STORED).filter(is_removed).collect();
         self.note_evicted(&forgotten, table_bytes);
         self.note_spill();
         Ok(())

@@ -1,16 +1,18 @@
 //! A frozen batch: the changes since the previous freeze, to be written to the database and to be kept for the next snapshot.
 
 use crate::database::Layout;
-use crate::erased::AnyOperator;
 use crate::error::{Error, Result};
 use crate::evict::spill_rows;
 use crate::files;
+use crate::prefetch::AHEAD;
 use crate::rows::Rows;
 use crate::shared::Shared;
 use crate::store::{ParallelFor, lock, on_this_thread};
+use crate::table::{DIRTY, OCCUPIED, STORED};
+use crate::task::Core;
 use std::collections::BTreeMap;
 use std::path::PathBuf;
-use std::sync::{Arc, Mutex, Weak};
+use std::sync::{Arc, Mutex};
 
 /// Number of rows per operator from which the database takes over the table file. It merges fewer rows in memory, because
 /// each file that it takes over makes lookups slower until it is compacted.
@@ -30,30 +32,51 @@ pub(crate) struct ChangeFile {
 /// The changes of one partition: rows in memory, and files that were already spilled.
 pub(crate) struct FrozenPart {
     rows: Rows,
-    /// Whether the rows are complete. Otherwise the partition has them.
-    is_encoded: bool,
     files: Vec<PathBuf>,
     shared: Arc<Shared>,
     /// Bytes last reported to the meter.
     reported: u64,
 }
 
-impl FrozenPart {
-    pub(crate) fn new(files: Vec<PathBuf>, shared: &Arc<Shared>) -> Self {
-        FrozenPart { rows: Rows::default(), is_encoded: false, files, shared: shared.clone(), reported: 0 }
-    }
-
-    /// Adds the rows, which are complete.
-    pub(crate) fn add(&mut self, rows: Rows) -> Result<()> {
-        (self.rows, self.is_encoded) = (rows, true);
-        self.shared.meter.report(&mut self.reported, self.rows.memory_bytes() as u64);
-        if self.shared.is_over() && !self.rows.is_empty() {
-            // No room for a second copy of the changes. They remain readable in the table.
-            self.spill()?;
+impl Core {
+    /// Copies the changes since the last freeze. `settled` says that all earlier freezes have been written to the database.
+    pub(crate) fn freeze(&mut self, settled: bool) -> Result<FrozenPart> {
+        for position in self.removed.drain(..if settled { self.removed.len() } else { 0 }) {
+            let entry = &self.table.entries[position as usize];
+            if entry.flags & (OCCUPIED | DIRTY) == OCCUPIED && entry.row.stored().is_empty() {
+                self.table.remove(position);
+            }
         }
-        Ok(())
+        let mut dirty = std::mem::take(&mut self.dirty);
+        let mut rows = Rows::with_capacity(dirty.len(), self.table.usual_row_bytes());
+        if dirty.len() > self.table.entries.len() / 4 {
+            // One sequential pass is faster than many random accesses.
+            dirty = Vec::from_iter(0..self.table.entries.len() as u32);
+        }
+        for (number, &position) in dirty.iter().enumerate() {
+            dirty.get(number + 2 * AHEAD).into_iter().for_each(|later| self.table.prefetch(*later));
+            dirty.get(number + AHEAD).into_iter().for_each(|later| self.table.prefetch_row(*later));
+            let entry = &mut self.table.entries[position as usize];
+            if entry.flags & DIRTY != 0 {
+                let (key, stored) = entry.row.parts();
+                rows.push(entry.shard, key, stored).map_err(|error| error.context(self.operator.named()))?;
+                self.removed.extend(stored.is_empty().then_some(position));
+                entry.flags = entry.flags & !DIRTY | STORED;
+            }
+        }
+        self.report();
+        let (files, shared) = (std::mem::take(&mut self.spills), &self.operator.shared);
+        let mut part = FrozenPart { rows, files, shared: shared.clone(), reported: 0 };
+        shared.meter.report(&mut part.reported, part.rows.memory_bytes() as u64);
+        if shared.is_over() && !part.rows.is_empty() {
+            // No room for a second copy of the changes. They remain readable in the table.
+            part.spill()?;
+        }
+        Ok(part)
     }
+}
 
+impl FrozenPart {
     /// Moves the rows to a file outside the database.
     fn spill(&mut self) -> Result<()> {
         let rows = std::mem::take(&mut self.rows);
@@ -77,43 +100,13 @@ impl Drop for FrozenPart {
 
 /// The changes of one operator.
 pub(crate) struct FrozenOperator {
-    name: String,
-    layout: Layout,
-    /// Does not keep values of the program alive.
-    operator: Weak<AnyOperator>,
+    pub(crate) name: String,
+    pub(crate) layout: Layout,
     /// In partition order.
-    parts: Vec<FrozenPart>,
-}
-
-impl FrozenOperator {
-    pub(crate) fn new(operator: &Arc<AnyOperator>, parts: Vec<FrozenPart>) -> Self {
-        let (name, layout) = (operator.shared.name.clone(), operator.shared.layout());
-        FrozenOperator { name, layout, operator: Arc::downgrade(operator), parts }
-    }
-
-    /// Encodes what is left. Partitions that tasks have locked come last.
-    fn encode(&mut self, freeze: u64) -> Result<()> {
-        let mut waits = false;
-        while self.parts.iter().any(|part| !part.is_encoded) {
-            let operator = self.operator.upgrade();
-            let operator =
-                operator.ok_or_else(|| Error::misuse("frozen changes cannot be saved without their store"))?;
-            let mut is_stuck = true;
-            for (index, part) in self.parts.iter_mut().enumerate() {
-                while !part.is_encoded && operator.encode_partition(index, freeze, part, waits)? {
-                    (is_stuck, waits) = (false, false);
-                }
-            }
-            waits = is_stuck;
-        }
-        Ok(())
-    }
+    pub(crate) parts: Vec<FrozenPart>,
 }
 
 /// The changes of a batch, and of earlier batches that were not frozen.
-///
-/// The first changes are encoded at the freeze. The others are encoded by [`save`](Self::save), or by a task that changes the
-/// same key.
 ///
 /// Pass it to [`write_behind`](crate::StateStore::write_behind) once the batch has committed. Dropping it before that
 /// makes the store unusable, because memory and database no longer match.
@@ -121,7 +114,7 @@ impl FrozenOperator {
 /// ```
 /// use millpond_state::{OperatorSpec, StateStore, StoreOptions, on_this_thread};
 ///
-/// /// Encodes half of the partitions on another thread.
+/// /// Freezes half of the partitions on another thread.
 /// fn on_two_threads(n: usize, work: &(dyn Fn(usize) + Sync)) {
 ///     std::thread::scope(|threads| {
 ///         threads.spawn(|| on_this_thread(n / 2, work));
@@ -161,7 +154,7 @@ impl Frozen {
         self.batch
     }
 
-    /// Returns the number of changed keys that are encoded, not counting spilled ones. After [`save`](Self::save), all are.
+    /// Returns the number of changed keys that are in memory.
     pub fn rows(&self) -> usize {
         self.operators.iter().flat_map(|operator| &operator.parts).map(|part| part.rows.len()).sum()
     }
@@ -184,8 +177,7 @@ impl Frozen {
     /// Writes the changes to files outside the database. Call it before the batch has committed, so that less remains to
     /// be done afterwards.
     ///
-    /// Can run concurrently with later batches. Blocks while tasks have locked the last partitions to be encoded, so the
-    /// calling thread must not have locked one itself.
+    /// Can run concurrently with later batches.
     ///
     /// ```
     /// use millpond_state::{OperatorSpec, StateStore, StoreOptions, on_this_thread};
@@ -224,8 +216,6 @@ impl Frozen {
     }
 
     fn save_rows(&mut self, files: usize, run: ParallelFor<'_>) -> Result<()> {
-        self.operators.iter_mut().try_for_each(|operator| operator.encode(self.number))?;
-        // A task may have failed to encode a value.
         self.shared.check_poison()?;
         for FrozenOperator { name, layout, parts, .. } in &mut self.operators {
             let rows: usize = parts.iter().map(|part| part.rows.len()).sum();

@@ -1,7 +1,7 @@
 //! Keyed state of stateful operators, in RocksDB or in memory.
 //!
 //! Each operator has its own table. Keys are spread over shards by the hash of their encoding, and shards over
-//! partitions. Only one task at a time works on a partition. Decoded values stay in memory up to a limit, and changes
+//! partitions. Only one task at a time works on a partition. Encoded rows stay in memory up to a limit, and changes
 //! are written behind. A snapshot consists of hard links and a manifest. This crate is independent of streams and of
 //! the log: the caller reports when a batch has committed.
 //!
@@ -67,7 +67,6 @@
 mod apply;
 mod bulk_load;
 mod changes;
-mod check;
 mod checkpoint;
 pub mod conformance;
 mod database;
@@ -81,6 +80,7 @@ mod freeze;
 pub mod hash;
 mod import;
 mod index;
+mod kept;
 mod key;
 mod key_checks;
 mod key_forms;
@@ -111,9 +111,7 @@ mod statistics;
 mod store;
 mod table;
 mod task;
-mod undo;
-mod unsaved;
-mod values;
+mod versions;
 mod view;
 mod visit;
 
@@ -134,9 +132,12 @@ pub use millpond_connector::recorded::{Row, StoredValue};
 #[doc(inline)]
 pub use millpond_connector::walk::is_larger;
 pub use notable::{Measure, NotableKey};
-pub use operator::{Operator, PartitionGuard};
+pub use operator::Operator;
 pub use options::{StateBackend, StoreOptions};
 pub use partition::Partition;
+pub use place::StateValue;
+#[doc(hidden)]
+pub use place::{Untyped, ValueType};
 pub use prefetch::{prefetch_heap, prefetch_key};
 pub use reader::StateReader;
 pub use schema::Schema;
@@ -151,10 +152,7 @@ pub use spec::{Migrate, OperatorSpec};
 pub use statistics::OperatorStatistics;
 pub use store::{ParallelFor, StateStore, on_this_thread};
 pub use visit::Visit;
-#[doc(hidden)]
-pub use {place::Untyped, values::ValueType};
 
-use serde::Serialize;
 use serde::de::DeserializeOwned;
 
 /// Returns the structure of `T` as text, as checkpoints contain it. [`Structure::parse`] reads it.
@@ -165,8 +163,3 @@ use serde::de::DeserializeOwned;
 pub fn structure_text<T: DeserializeOwned>() -> String {
     millpond_connector::codec::Shape::of::<T>().text().to_owned()
 }
-
-/// A type that can be stored as state: any type that serde can serialize and deserialize, and that can be cloned.
-pub trait StateValue: Serialize + DeserializeOwned + Clone + Send + 'static {}
-
-impl<V: Serialize + DeserializeOwned + Clone + Send + 'static> StateValue for V {}

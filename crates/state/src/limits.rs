@@ -15,7 +15,7 @@ impl StateStore {
         self.inner.shared.hold_changes(held);
     }
 
-    /// Changes the limit of [`memory_limit_bytes`](StoreOptions::memory_limit_bytes) for decoded state.
+    /// Changes the limit of [`memory_limit_bytes`](StoreOptions::memory_limit_bytes) for the tables.
     ///
     /// ```
     /// use millpond_state::{StateStore, StoreOptions};
@@ -68,7 +68,7 @@ impl StateStore {
         read.mul_f64((unread - new) as f64) + Duration::from_nanos(1500).mul_f64(new as f64)
     }
 
-    /// Returns the size of decoded state in memory in bytes, including frozen changes.
+    /// Returns the size of the state in memory in bytes, including frozen changes.
     pub fn memory_bytes(&self) -> u64 {
         self.inner.shared.meter.bytes()
     }

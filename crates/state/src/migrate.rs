@@ -41,10 +41,7 @@ pub(crate) fn rewrite(operator: &OperatorShared, old: &Schema, work: &Rewrite, r
             (Err(error), None) => return Ok(Read::No(error)),
         };
         place.set(value);
-        if !place.is_none() {
-            place.check(operator.of.codec, false)?;
-            operator.form().encode(&*place, out)?;
-        }
+        operator.form().encode_from(&*place, out)?;
         Ok(Read::Yes { is_rescued })
     };
     let (mut load, mut new) = (BulkLoad::new(&operator.shared), Vec::new());
@@ -101,7 +98,7 @@ pub(crate) fn check_some(operator: &OperatorShared) -> Result<()> {
     let (mut rows, mut bytes, mut value) = (0, 0, (operator.of.empty)());
     operator.shared.database.scan(&operator.name, &[], None, |_, stored| {
         if stored.first() == Some(&codec::CODEC_CBOR)
-            && let Err(error) = operator.form().decode(stored, &mut *value)
+            && let Err(error) = operator.form().decode_into(stored, &mut *value)
         {
             let why = operator.unreadable(error);
             return Err(Error::new(ErrorKind::Mismatch, why.to_string()));

@@ -2,6 +2,7 @@
 
 use std::cmp::Reverse;
 
+use crate::StateValue;
 use crate::key::KeyBytes;
 use crate::partition::Partition;
 use crate::store::{StateStore, lock};
@@ -13,7 +14,7 @@ const KEYS: usize = 3;
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Measure {
-    /// The memory of its value. The store measures this for the keys that change.
+    /// The size of its encoded value. The store measures this for the keys that change.
     Bytes,
     /// The entries of its collection.
     Entries,
@@ -41,12 +42,12 @@ pub(crate) struct Notable([(KeyBytes, u64); 3]);
 
 impl Notable {
     #[inline]
-    pub(crate) fn note(&mut self, measure: Measure, key: &KeyBytes, amount: u64) {
+    pub(crate) fn note(&mut self, measure: Measure, key: &[u8], amount: u64) {
         let known = &mut self.0[measure as usize];
-        if known.0 == *key {
+        if known.0.as_bytes() == key {
             known.1 = amount;
         } else if amount > known.1 {
-            *known = (key.clone(), amount);
+            *known = (KeyBytes::new(key), amount);
         }
     }
 
@@ -58,11 +59,11 @@ impl Notable {
     }
 }
 
-impl<V> Partition<V> {
+impl<V: StateValue> Partition<V> {
     /// Reports how much a key has. The partition remembers the key with the most.
     #[inline]
     pub fn note(&mut self, measure: Measure, key: &KeyBytes, amount: u64) {
-        self.0.notable.note(measure, key, amount);
+        self.core.notable.note(measure, key.as_bytes(), amount);
     }
 }
 

@@ -6,14 +6,10 @@ use crate::error::Result;
 use crate::key::KeyBytes;
 use crate::partition::Partition;
 use crate::place::other_type;
-use crate::values::AnyPartition;
-use std::any::Any;
+use std::any::{Any, TypeId};
 use std::marker::PhantomData;
-use std::ops::{Deref, DerefMut};
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
-
-use parking_lot::{ArcMutexGuard, Mutex, RawMutex};
 
 /// The state of one operator. Clones are handles of the same state.
 ///
@@ -82,13 +78,11 @@ impl<V: StateValue> Operator<V> {
     ///
     /// # Panics
     /// If there is no such partition.
-    pub fn partition(&self, index: usize) -> PartitionGuard<V> {
-        let Ok(partition) = self.core.partitions[index].1.clone().downcast::<Mutex<Partition<V>>>() else {
+    pub fn partition(&self, index: usize) -> Partition<V> {
+        if self.core.shared.of.id != TypeId::of::<V>() {
             other_type()
-        };
-        let partition = partition.lock_arc();
-        self.core.shared.shared.tasks.fetch_add(1, Ordering::AcqRel);
-        PartitionGuard { partition }
+        }
+        Partition { core: self.core.task(index), values: Vec::new() }
     }
 
     /// Returns the exact number of keys with a value, after the last finished task.
@@ -146,64 +140,5 @@ impl<V: StateValue> Operator<V> {
     /// A failed or corrupt read.
     pub fn read_served(&self, keys: &[KeyBytes], found: &mut dyn FnMut(usize, Option<&V>)) -> Result<Option<u64>> {
         self.core.read_served(keys, &mut |number, value| found(number, value.and_then(<dyn Any>::downcast_ref)))
-    }
-}
-
-/// A partition that is locked for one task.
-///
-/// Dropping it without [`commit_task`](Partition::commit_task), for example because of a panic, rolls the task back. It
-/// owns its part of the store, so a task can keep it until all its later steps have finished.
-///
-/// ```
-/// use millpond_state::{KeyBytes, hash};
-/// # use millpond_state::{OperatorSpec, StateStore, StoreOptions};
-///
-/// # let directory = tempfile::tempdir().unwrap();
-/// # let live = directory.path().join("live");
-/// # let options = StoreOptions { partitions: 1, ..StoreOptions::default() };
-/// # let store = StateStore::open(&live, None, options)?;
-/// # let counts = store.operator(OperatorSpec::<u64>::new("counts", "count"))?;
-/// let key = KeyBytes::encode("apple")?;
-/// let hash = hash::key_hash(key.as_bytes());
-///
-/// let mut partition = counts.partition(0);
-/// let slot = partition.slot(hash, key.as_bytes());
-/// partition.load_misses()?;
-/// partition.put(slot, Some(1));
-/// partition.commit_task()?;
-///
-/// // Slots are valid until the task ends, so the next task looks the key up again.
-/// let slot = partition.slot(hash, key.as_bytes());
-/// assert_eq!(partition.key(slot), key.as_bytes());
-/// assert_eq!(partition.take(slot), Some(1));
-/// // This task fails before it puts a new value.
-/// partition.rollback_task();
-/// let slot = partition.slot(hash, key.as_bytes());
-/// assert_eq!(partition.get(slot), Some(&1));
-/// # Ok::<(), millpond_state::Error>(())
-/// ```
-pub struct PartitionGuard<V: StateValue> {
-    partition: ArcMutexGuard<RawMutex, Partition<V>>,
-}
-
-impl<V: StateValue> Deref for PartitionGuard<V> {
-    type Target = Partition<V>;
-
-    #[inline]
-    fn deref(&self) -> &Partition<V> {
-        &self.partition
-    }
-}
-
-impl<V: StateValue> DerefMut for PartitionGuard<V> {
-    #[inline]
-    fn deref_mut(&mut self) -> &mut Partition<V> {
-        &mut self.partition
-    }
-}
-
-impl<V: StateValue> Drop for PartitionGuard<V> {
-    fn drop(&mut self) {
-        self.partition.core().leave();
     }
 }

@@ -43,10 +43,10 @@ impl std::fmt::Display for StateBackend {
 pub struct StoreOptions {
     /// Where the state is kept. Default: [`StateBackend::default`].
     pub backend: StateBackend,
-    /// Maximum memory for decoded state, frozen changes, and the indexes and filters of table files, in bytes, for all
+    /// Maximum memory for the tables of state, frozen changes, and the indexes and filters of table files, in bytes, for all
     /// operators together. Default: 512 MiB.
     ///
-    /// RocksDB's block cache and write buffers are additional. With [`StateBackend::Memory`], decoded state gets half
+    /// RocksDB's block cache and write buffers are additional. With [`StateBackend::Memory`], the tables get half
     /// of the limit, and the database in memory the other half, but at least 4 MiB.
     pub memory_limit_bytes: u64,
     /// Number of shards that keys are spread over. Fixed when the state is created. Default: 128.
@@ -91,7 +91,7 @@ impl Default for StoreOptions {
 const LEAST_DATABASE_BYTES: u64 = 4 << 20;
 
 impl StoreOptions {
-    /// Returns the part of the memory limit for decoded state.
+    /// Returns the part of the memory limit for the tables.
     pub(crate) fn decoded_limit_bytes(&self) -> u64 {
         match self.backend {
             StateBackend::RocksDb => self.memory_limit_bytes,

@@ -1,6 +1,6 @@
-//! The value of a key, for code that does not know its type.
+//! A type of state and a value of it, for code that does not know the type.
 
-use std::any::Any;
+use std::any::{Any, TypeId};
 
 use millpond_connector::Result;
 use millpond_connector::codec::{AnyCodec, Conversion};
@@ -8,29 +8,54 @@ use millpond_connector::walk::heap_estimate;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
+use crate::schema::{Describe, describe};
+
+/// A type that can be stored as state: any type that serde can serialize and deserialize, and that can be cloned.
+pub trait StateValue: Serialize + DeserializeOwned + Clone + Send + 'static {}
+
+impl<V: Serialize + DeserializeOwned + Clone + Send + 'static> StateValue for V {}
+
 /// A state of any type.
 pub type Untyped = Box<dyn Any>;
 
-/// The `Option` that has the value of a key. Without a value, it appends nothing and takes no memory.
+/// A type of state.
+#[doc(hidden)]
+#[derive(Clone, Copy)]
+pub struct ValueType {
+    pub(crate) id: TypeId,
+    pub(crate) codec: AnyCodec,
+    pub(crate) describe: Describe,
+    pub(crate) empty: fn() -> Box<dyn Place>,
+    /// Estimates the memory of a decoded value.
+    pub(crate) estimate: fn(&dyn Any) -> usize,
+}
+
+impl ValueType {
+    pub fn of<V: StateValue>() -> Self {
+        ValueType {
+            id: TypeId::of::<V>(),
+            codec: AnyCodec::of::<V>(),
+            describe: describe::<V>,
+            empty: || Box::new(None::<V>),
+            estimate: |value| size_of::<V>() + value.downcast_ref::<V>().map_or(0, heap_estimate) as usize,
+        }
+    }
+
+    /// Reads a value that this or another version of the type has written.
+    pub fn read(&self, conversion: &Conversion, payload: &[u8]) -> Result<Untyped> {
+        (self.empty)().convert(self.codec, conversion, payload)
+    }
+}
+
+/// The `Option` that has the value of a key.
 pub(crate) trait Place: Any + Send {
     fn get(&self) -> Option<&dyn Any>;
     fn set(&mut self, value: Option<Untyped>);
-    fn swap(&mut self, other: &mut dyn Any);
-    fn copy_to(&self, other: &mut dyn Any);
-    /// Returns an empty list for such values.
-    fn list(&self) -> Box<dyn Places>;
-    fn heap_bytes(&self) -> u32;
+    fn take(&mut self) -> Option<Box<dyn Any + Send>>;
+    /// Appends the value, if there is one, and makes sure that it comes back.
     fn encode(&self, codec: AnyCodec, out: &mut Vec<u8>) -> Result<()>;
-    /// Makes sure that the value comes back. With `is_tried`, it is always decoded.
-    fn check(&self, codec: AnyCodec, is_tried: bool) -> Result<()>;
     fn decode(&mut self, codec: AnyCodec, payload: &[u8]) -> Result<()>;
     fn convert(&self, codec: AnyCodec, conversion: &Conversion, payload: &[u8]) -> Result<Untyped>;
-}
-
-impl dyn Place {
-    pub(crate) fn is_none(&self) -> bool {
-        self.get().is_none()
-    }
 }
 
 #[cold]
@@ -38,7 +63,7 @@ pub(crate) fn other_type() -> ! {
     panic!("a state is used as another type than that of its operator")
 }
 
-impl<V: Serialize + DeserializeOwned + Clone + Send + 'static> Place for Option<V> {
+impl<V: StateValue> Place for Option<V> {
     fn get(&self) -> Option<&dyn Any> {
         if let Some(value) = self { Some(value) } else { None }
     }
@@ -49,30 +74,12 @@ impl<V: Serialize + DeserializeOwned + Clone + Send + 'static> Place for Option<
         *self = Some(*value);
     }
 
-    fn swap(&mut self, other: &mut dyn Any) {
-        let Some(other) = other.downcast_mut() else { other_type() };
-        std::mem::swap(self, other);
-    }
-
-    fn copy_to(&self, other: &mut dyn Any) {
-        self.clone().swap(other);
-    }
-
-    fn list(&self) -> Box<dyn Places> {
-        Box::new(Vec::<Self>::new())
-    }
-
-    fn heap_bytes(&self) -> u32 {
-        if let Some(value) = self { heap_estimate(value) } else { 0 }
+    fn take(&mut self) -> Option<Box<dyn Any + Send>> {
+        Some(Box::new(Option::take(self)?))
     }
 
     fn encode(&self, codec: AnyCodec, out: &mut Vec<u8>) -> Result<()> {
-        if let Some(value) = self { codec.typed().encode(value, out) } else { Ok(()) }
-    }
-
-    fn check(&self, codec: AnyCodec, is_tried: bool) -> Result<()> {
-        let Some(value) = self else { return Ok(()) };
-        if is_tried { codec.typed().encode_checked(value, &mut Vec::new()) } else { codec.typed().check(value) }
+        if let Some(value) = self { codec.typed().check_and_encode(value, out) } else { Ok(()) }
     }
 
     fn decode(&mut self, codec: AnyCodec, payload: &[u8]) -> Result<()> {
@@ -82,28 +89,5 @@ impl<V: Serialize + DeserializeOwned + Clone + Send + 'static> Place for Option<
 
     fn convert(&self, codec: AnyCodec, conversion: &Conversion, payload: &[u8]) -> Result<Untyped> {
         Ok(Box::new(conversion.read::<V>(&codec.typed(), payload)?))
-    }
-}
-
-/// Values that need no allocation each.
-pub(crate) trait Places: Send {
-    /// Adds empty places if the position is beyond the end.
-    fn at(&mut self, position: usize) -> &mut dyn Place;
-    fn bytes(&self) -> usize;
-}
-
-impl<P: Place + Default> Places for Vec<P> {
-    fn at(&mut self, position: usize) -> &mut dyn Place {
-        if position >= self.capacity() {
-            self.reserve_exact(position + position / 4 + 4 - self.len());
-        }
-        while self.len() <= position {
-            self.push(P::default());
-        }
-        &mut self[position]
-    }
-
-    fn bytes(&self) -> usize {
-        self.capacity() * size_of::<P>()
     }
 }

@@ -10,12 +10,12 @@ use crate::files;
 use crate::hash;
 use crate::options::{StateBackend, StoreOptions};
 use crate::partition::full_key;
+use crate::place::ValueType;
 use crate::place::{Place, other_type};
 use crate::rows::{SHARD_BYTES, StoredForm, split_stored};
 use crate::schema::Describe;
 use crate::schema::describe;
 use crate::snapshot::{OperatorRecord, Snapshot};
-use crate::values::ValueType;
 use crate::{StateValue, Structure};
 use millpond_connector::codec::AnyCodec;
 use millpond_connector::recorded::StoredValue;
@@ -164,7 +164,7 @@ impl StateReader {
             &shards.start.to_be_bytes(),
             Some(shards.end.to_be_bytes().into()),
             |key, stored| {
-                form.decode(stored, value)?;
+                form.decode_into(stored, value)?;
                 each(&key[SHARD_BYTES..], value)
             },
         )

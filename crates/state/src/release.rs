@@ -14,11 +14,11 @@ use crate::evicted::Evicted;
 use crate::notable::Measure;
 use crate::partition::Partition;
 use crate::rows::Rows;
-use crate::table::{CHANGED, OCCUPIED, STORED};
-use crate::task::Core;
-use crate::values::AnyPartition;
+use crate::slot::Slot;
+use crate::table::STORED;
+use crate::task::{Core, EDITED, LISTED, Use};
 
-/// Number of new slots between two looks at the memory.
+/// Number of new slots between two releases.
 const EVERY_SLOTS: usize = 256;
 /// Size at which removals are written to a file.
 const FILE_BYTES: usize = 4 << 20;
@@ -26,10 +26,11 @@ const FILE_BYTES: usize = 4 << 20;
 /// What the current task has released.
 #[derive(Default)]
 pub(crate) struct Released {
-    /// The lengths of the partition's lists at the last look.
+    /// The lengths of the partition's lists at the last release.
     fresh: usize,
-    undo: usize,
-    dirty: usize,
+    uses: usize,
+    /// Slots for the next keys that are not in memory.
+    pub(crate) slots: Vec<u32>,
     /// Hashes of the removed keys, which the database still has.
     removed: HashSet<u128>,
     rows: Rows,
@@ -44,8 +45,8 @@ impl Released {
 }
 
 impl<V: StateValue> Partition<V> {
-    /// If memory is short, frees the keys that this task has read from the database and then left unchanged or removed. All slots
-    /// become invalid. A removed key keeps up to 40 bytes until the task ends.
+    /// Drops the decoded values that this task has left unchanged. If memory is short, also frees the keys that it has read from the
+    /// database and then left unchanged or removed. All slots become invalid. A removed key keeps up to 40 bytes until the task ends.
     ///
     /// ```
     /// # use millpond_state::{Partition, Result, hash::key_hash};
@@ -61,51 +62,61 @@ impl<V: StateValue> Partition<V> {
     /// A failed write of the file with the removals.
     #[inline]
     pub fn release_loaded(&mut self) -> Result<()> {
-        if self.0.fresh.len() < self.0.released.fresh + EVERY_SLOTS { Ok(()) } else { self.release() }
+        let Core { fresh, uses, released, .. } = &*self.core;
+        let new = (fresh.len() - released.fresh).max(uses.len() - released.uses);
+        if new < EVERY_SLOTS { Ok(()) } else { self.release() }
     }
 
     /// Like [`release_loaded`](Self::release_loaded), however few slots were loaded. For large values.
     #[doc(hidden)]
     #[cold]
     pub fn release(&mut self) -> Result<()> {
-        self.core().release()
+        self.core.report();
+        self.keep_lent(EDITED | LISTED);
+        let core = &mut *self.core;
+        let fresh = core.fresh[core.released.fresh..].iter().map(|slot| *slot as usize);
+        for slot in fresh.chain(core.released.uses..core.uses.len()) {
+            if core.uses[slot].flags & (EDITED | LISTED) == 0 {
+                self.values[slot].take();
+            }
+        }
+        if !core.operator.shared.has_room() && core.misses.is_empty() && !matches!(core.evicted, Evicted::Nothing) {
+            for position in (core.released.fresh..core.fresh.len()).rev() {
+                let slot = Slot(core.fresh[position]);
+                let cell = &mut self.values[slot.index()];
+                let is_removed = cell.get().map_or_else(|| core.stored(slot).0.is_empty(), Option::is_none);
+                if core.free(slot, is_removed)? {
+                    cell.take();
+                    core.fresh.swap_remove(position);
+                }
+            }
+        }
+        (core.released.fresh, core.released.uses) = (core.fresh.len(), core.uses.len());
+        if core.released.rows.memory_bytes() >= FILE_BYTES { core.write_released() } else { Ok(()) }
     }
 }
 
 impl Core {
-    fn release(&mut self) -> Result<()> {
-        self.report();
-        if !self.operator.shared.has_room() && self.misses.is_empty() && !matches!(self.evicted, Evicted::Nothing) {
-            let freed =
-                (self.released.fresh..self.fresh.len()).try_for_each(|position| self.free(self.fresh[position]));
-            let is_free = |slot: &mut u32| self.table.entries[*slot as usize].flags & OCCUPIED == 0;
-            self.fresh.extract_if(self.released.fresh.., is_free).for_each(drop);
-            self.dirty.extract_if(self.released.dirty.max(self.dirty_before_task).., is_free).for_each(drop);
-            self.table.entries.forget_freed(self.released.undo);
-            freed?;
-        }
-        (self.released.fresh, self.released.undo) = (self.fresh.len(), self.table.entries.changes());
-        self.released.dirty = self.dirty.len();
-        if self.released.rows.memory_bytes() >= FILE_BYTES { self.write_released() } else { Ok(()) }
-    }
-
-    fn free(&mut self, slot: u32) -> Result<()> {
-        let entry = &self.table.entries[slot as usize];
-        if entry.flags & CHANGED != 0 {
-            if !entry.value.is_none() || entry.flags & STORED == 0 {
-                return Ok(());
+    /// Frees a slot and its entry, unless the task has given the key another value.
+    fn free(&mut self, slot: Slot, is_removed: bool) -> Result<bool> {
+        let used = self.uses[slot.index()];
+        if used.flags & (EDITED | LISTED) != 0 {
+            let entry = &self.table.entries[used.entry as usize];
+            if !is_removed || entry.flags & STORED == 0 {
+                return Ok(false);
             }
-            self.released.rows.push(entry.shard, entry.key.as_bytes(), None, &self.form)?;
-            self.staged.push(&self.operator.shared, (entry.shard, entry.key.as_bytes()), &entry.value, &self.form)?;
-            self.released.removed.insert(xxh3_128(entry.key.as_bytes()));
-            self.notable.note(Measure::Bytes, &entry.key, 0);
+            let (shard, key) = (entry.shard, entry.row.key().to_vec());
+            self.released.rows.push(shard, &key, &[])?;
+            self.released.removed.insert(xxh3_128(&key));
+            self.notable.note(Measure::Bytes, &key, 0);
             self.task_removed += 1;
-            if let Some(served) = &mut self.served {
-                served.push(&entry.key, &entry.value, 0, self.operator.shared.collected_limit_bytes());
-            }
+            self.stage(shard, &key, &[])?;
         }
-        self.table.remove(slot);
-        Ok(())
+        self.kept.get_mut().forget(used.entry);
+        self.table.remove(used.entry);
+        self.uses[slot.index()] = Use::of(u32::MAX, 0);
+        self.released.slots.push(slot.0);
+        Ok(true)
     }
 
     pub(crate) fn write_released(&mut self) -> Result<()> {

@@ -2,7 +2,7 @@
 //! (docs/formats-state.md): key = {shard u16 BE, encoded key}, value = {codec u8, schema version as LEB128, payload}.
 
 use crate::error::{Error, Result};
-use crate::place::Place;
+use crate::place::{Place, StateValue};
 use crate::prefetch::{AHEAD, prefetch};
 use crate::sort::sorted;
 use millpond_connector::codec::{self, AnyCodec, CODEC_BINCODE_2, CODEC_CBOR};
@@ -28,31 +28,16 @@ pub(crate) struct Rows {
 }
 
 impl Rows {
-    pub(crate) fn with_capacity(rows: usize) -> Self {
-        Rows { bytes: Vec::with_capacity(rows * 24), rows: Vec::with_capacity(rows) }
+    pub(crate) fn with_capacity(rows: usize, row_bytes: usize) -> Self {
+        Rows { bytes: Vec::with_capacity(rows * row_bytes), rows: Vec::with_capacity(rows) }
     }
 
-    /// Adds a row. `None` removes the key.
-    pub(crate) fn push(&mut self, shard: u16, key: &[u8], value: Option<&dyn Place>, form: &StoredForm) -> Result<()> {
-        let mut row = self.push_key(shard, key)?;
-        if let Some(value) = value.filter(|value| !value.is_none()) {
-            let start = self.bytes.len();
-            form.encode(value, &mut self.bytes)?;
-            row.value_bytes = (self.bytes.len() - start) as u32;
-        }
-        self.rows.push(row);
-        Ok(())
-    }
-
-    /// Like `push`, with a value that is encoded already.
-    pub(crate) fn push_encoded(&mut self, shard: u16, key: &[u8], payload: &[u8], schema_version: u32) -> Result<()> {
-        let mut row = self.push_key(shard, key)?;
-        let start = self.bytes.len();
-        push_header(schema_version, &mut self.bytes);
-        self.bytes[start] = codec_of(payload);
-        self.bytes.extend_from_slice(payload);
-        row.value_bytes = (self.bytes.len() - start) as u32;
-        self.rows.push(row);
+    /// Adds a row. An empty value removes the key.
+    #[inline]
+    pub(crate) fn push(&mut self, shard: u16, key: &[u8], stored: &[u8]) -> Result<()> {
+        let row = self.push_key(shard, key)?;
+        self.bytes.extend_from_slice(stored);
+        self.rows.push(if stored.is_empty() { row } else { Row { value_bytes: stored.len() as u32, ..row } });
         Ok(())
     }
 
@@ -95,11 +80,6 @@ impl Rows {
 
     pub(crate) fn is_empty(&self) -> bool {
         self.rows.is_empty()
-    }
-
-    /// Returns the size of all keys and values in bytes.
-    pub(crate) fn encoded_bytes(&self) -> usize {
-        self.bytes.len()
     }
 
     /// Returns the allocated size in bytes.
@@ -155,20 +135,46 @@ pub(crate) struct StoredForm {
 }
 
 impl StoredForm {
-    /// Appends the stored form of a value.
+    /// Appends the stored form of a value, and makes sure that it comes back. The structure does not show a `Serialize` of the program
+    /// that changes values, so the first value of a task is always decoded.
     #[inline]
-    pub(crate) fn encode(&self, value: &dyn Place, out: &mut Vec<u8>) -> Result<()> {
+    pub(crate) fn encode<V: StateValue>(&self, value: &V, is_first: bool, out: &mut Vec<u8>) -> Result<()> {
+        let codec = self.codec.typed();
+        self.append(
+            out,
+            |out| if is_first { codec.encode_checked(value, out) } else { codec.check_and_encode(value, out) },
+        )
+    }
+
+    /// Like `encode`. Without a value, it appends nothing.
+    pub(crate) fn encode_from(&self, value: &dyn Place, out: &mut Vec<u8>) -> Result<()> {
+        value.get().map_or(Ok(()), |_| self.append(out, |out| value.encode(self.codec, out)))
+    }
+
+    #[inline]
+    fn append(
+        &self,
+        out: &mut Vec<u8>,
+        encode: impl FnOnce(&mut Vec<u8>) -> millpond_connector::Result<()>,
+    ) -> Result<()> {
         let start = out.len();
         push_header(self.schema_version, out);
         let payload = out.len();
-        value.encode(self.codec, out)?;
+        encode(out)?;
         out[start] = codec_of(&out[payload..]);
         Ok(())
     }
 
     /// Decodes a stored value, which must have the current schema version.
-    pub(crate) fn decode(&self, stored: &[u8], value: &mut dyn Place) -> Result<()> {
-        Ok(value.decode(self.codec, payload_of(stored, self.schema_version)?)?)
+    #[inline]
+    pub(crate) fn decode<V: StateValue>(&self, stored: &[u8]) -> Result<V> {
+        Ok(self.codec.typed().decode(payload_of(stored, self.schema_version)?)?)
+    }
+
+    /// Like `decode`. Empty bytes are no value.
+    pub(crate) fn decode_into(&self, stored: &[u8], value: &mut dyn Place) -> Result<()> {
+        value.set(None);
+        if stored.is_empty() { Ok(()) } else { Ok(value.decode(self.codec, payload_of(stored, self.schema_version)?)?) }
     }
 }
 
@@ -178,7 +184,17 @@ fn codec_of(payload: &[u8]) -> u8 {
 }
 
 /// Returns the payload of a stored value, which must have this schema version.
+#[inline]
 pub(crate) fn payload_of(stored: &[u8], schema_version: u32) -> Result<&[u8]> {
+    match stored {
+        [CODEC_BINCODE_2 | CODEC_CBOR, version @ ..0x80, payload @ ..] if u32::from(*version) == schema_version => {
+            Ok(payload)
+        }
+        _ => payload_after_long_header(stored, schema_version),
+    }
+}
+
+fn payload_after_long_header(stored: &[u8], schema_version: u32) -> Result<&[u8]> {
     match split_stored(stored)? {
         (version, payload) if version == schema_version => Ok(payload),
         (version, _) => Err(Error::corrupt(format!(
@@ -229,7 +245,7 @@ mod tests {
         for version in [0, 1, 127, 128, 300, u32::MAX] {
             let mut stored = Vec::new();
             StoredForm { codec: AnyCodec::of::<u8>(), schema_version: version }
-                .encode(&Some(7_u8), &mut stored)
+                .encode(&7_u8, true, &mut stored)
                 .unwrap();
             assert_eq!(split_stored(&stored).unwrap(), (version, &[7_u8][..]));
         }
@@ -246,8 +262,7 @@ mod tests {
             [b"b", b"a", b"", b"same-first-sixteen-bytes-2", b"same-first-sixteen-bytes-1", b"same-first-sixt"];
         for shard in [256_u16, 1] {
             for key in keys {
-                let form = StoredForm { codec: AnyCodec::of::<u16>(), schema_version: 1 };
-                rows.push(shard, key, Some(&(key != b"a").then_some(shard)), &form).unwrap();
+                rows.push(shard, key, if key == b"a" { b"" } else { b"value" }).unwrap();
             }
         }
         rows.sort();

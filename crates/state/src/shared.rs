@@ -6,9 +6,8 @@ use crate::database::{Database, Layout};
 use crate::error::{Error, ErrorKind, Result};
 use crate::memory::Meter;
 use crate::options::StoreOptions;
-use crate::place::Place;
+use crate::place::ValueType;
 use crate::rows::StoredForm;
-use crate::values::ValueType;
 use std::path::PathBuf;
 use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU64, Ordering};
 use std::sync::{Mutex, OnceLock};
@@ -89,7 +88,7 @@ impl Shared {
         }
     }
 
-    /// Returns what decoded state and changes may use.
+    /// Returns what tables and changes may use.
     pub(crate) fn limit_bytes(&self) -> u64 {
         let limit_bytes = self.limit_bytes.load(Ordering::Relaxed);
         limit_bytes.saturating_sub(self.index_bytes.load(Ordering::Relaxed)).max(limit_bytes / 8)
@@ -220,17 +219,6 @@ impl Shared {
     }
 }
 
-/// Poisons the store if a value panics in its destructor, because the table may then be half-changed.
-pub(crate) struct PoisonOnPanic<'s>(pub(crate) &'s Shared);
-
-impl Drop for PoisonOnPanic<'_> {
-    fn drop(&mut self) {
-        if std::thread::panicking() {
-            self.0.poison("a value panicked when it was dropped");
-        }
-    }
-}
-
 /// State shared by the partitions of an operator.
 pub(crate) struct OperatorShared {
     pub(crate) of: ValueType,
@@ -250,11 +238,6 @@ pub(crate) struct OperatorShared {
 impl OperatorShared {
     pub(crate) fn form(&self) -> StoredForm {
         StoredForm { codec: self.of.codec, schema_version: self.schema.version }
-    }
-
-    /// Returns the estimated heap usage of a value.
-    pub(crate) fn heap_bytes(&self, value: &dyn Place) -> u32 {
-        if self.flat { 0 } else { value.heap_bytes() }
     }
 
     /// Names the operator in a message, which must not show a key.
@@ -282,11 +265,6 @@ impl OperatorShared {
             self.schema.version + 1
         );
         Error::new(error.kind(), message)
-    }
-
-    /// Makes the store unusable because of this operator.
-    pub(crate) fn poison(&self, error: &Error) {
-        self.shared.poison(&format!("operator `{}`: {error}", self.name));
     }
 
     /// Returns the layout of its table files. Values that own no heap memory are small.

@@ -4,8 +4,6 @@ use millpond_connector::codec::KeyCodec;
 
 use crate::error::Result;
 use crate::key::KeyBytes;
-use crate::partition::Partition;
-use crate::prefetch::{AHEAD, prefetch};
 
 /// The slot of a key in a [`Partition`](crate::Partition), valid until the task ends.
 ///
@@ -44,28 +42,6 @@ impl Slot {
     #[inline]
     pub fn index(self) -> usize {
         self.0 as usize
-    }
-}
-
-impl<V> Partition<V> {
-    /// Prefetches the value of a slot some steps after `position`. Call it in each step of a loop over `slots`, so that the loop does not
-    /// wait for memory.
-    ///
-    /// ```
-    /// # fn f(partition: &mut millpond_state::Partition<u64>, slots: &[millpond_state::Slot]) {
-    /// for (position, slot) in slots.iter().enumerate() {
-    ///     partition.prefetch_after(slots, position);
-    ///     *partition.get_mut(*slot).get_or_insert(0) += 1;
-    /// }
-    /// # }
-    /// ```
-    #[inline]
-    pub fn prefetch_after(&self, slots: &[Slot], position: usize) {
-        if let Some(slot) = slots.get(position + AHEAD)
-            && let Some(entry) = self.0.table.entries.all.get(slot.index())
-        {
-            prefetch(entry);
-        }
     }
 }
 

@@ -13,9 +13,9 @@ use crate::error::{Error, ErrorKind, Result};
 use crate::key_checks::CheckClasses;
 use crate::migrate::Rewrite;
 use crate::place::Untyped;
+use crate::place::ValueType;
 use crate::schema::{Describe, EQUAL_VALUES, EXACT_DECIMALS, Schema, TRACER, describe, split_declared};
 use crate::snapshot::OperatorRecord;
-use crate::values::ValueType;
 
 /// Converts the stored bytes of an older version into a value of the current type.
 pub type Migrate<V> = Box<dyn Fn(&[u8]) -> Result<V> + Send + Sync>;

@@ -340,11 +340,10 @@ impl StateStore {
 
     /// Captures the state after `batch`: all changes since the last freeze.
     ///
-    /// Call it between batches, with no task open. It takes a few milliseconds at most, unless the store is over its memory
-    /// limit. [`Frozen::save`] encodes the changes, while later batches run.
+    /// Call it between batches, with no task open. It copies the changed rows, and [`Frozen::save`] sorts them while later batches run.
     ///
     /// # Errors
-    /// [`Codec`](ErrorKind::Codec), with the operator's name, if a value cannot be encoded.
+    /// A failed write, if the store is over its memory limit.
     /// [`Misuse`](ErrorKind::Misuse) if a task is open, or if a later batch was frozen before.
     pub fn freeze(&self, batch: u64, run: ParallelFor<'_>) -> Result<Frozen> {
         let shared = &self.inner.shared;
@@ -366,7 +365,7 @@ impl StateStore {
         type Outcome = Option<Result<FrozenPart>>;
         let parts: Vec<Mutex<Outcome>> = (0..open.len() * partitions).map(|_| Mutex::new(None)).collect();
         run(parts.len(), &|job| {
-            let part = open[job / partitions].freeze_partition(job % partitions, number, settled);
+            let part = open[job / partitions].lock(job % partitions).freeze(settled);
             *lock(&parts[job]) = Some(part);
         });
         let mut frozen = Frozen::new(shared, number, batch);
@@ -382,7 +381,8 @@ impl StateStore {
                     })
                 })
                 .collect();
-            frozen.operators.push(FrozenOperator::new(core, shared.guard(parts)?));
+            let (name, layout) = (operator.name.clone(), operator.layout());
+            frozen.operators.push(FrozenOperator { name, layout, parts: shared.guard(parts)? });
             frozen.keys.insert(operator.name.clone(), operator.keys.load(Ordering::Relaxed).max(0) as u64);
         }
         operators.frozen_batch = Some(batch);

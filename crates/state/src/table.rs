@@ -1,148 +1,117 @@
-//! The decoded table of a partition: a dense slab of entries with a hash index. Independent of the database.
-//! `partition` keeps the flags consistent.
+//! The rows of a partition in memory, as the database would store them: a dense slab of entries with a hash index.
 
 use crate::hash;
 use crate::index::KeyIndex;
-use crate::key::KeyBytes;
-use crate::prefetch::{AHEAD, prefetch, prefetch_heap};
-use crate::undo::Undo;
+use crate::key::{ALLOCATION_BYTES, KeyBytes};
+use crate::prefetch::{AHEAD, prefetch};
 
-/// The slot contains an entry.
+/// The position has an entry.
 pub(crate) const OCCUPIED: u8 = 1;
-/// The key was looked up, but its value has not been read from the database yet.
-pub(crate) const UNLOADED: u8 = 2;
-/// Changed, and not encoded yet. One of the two flags marks changes since the last freeze, the other one those before it.
-pub(crate) const DIRTY: u8 = DIRTY_FIRST | 64;
-/// The flag that marks changes before the first freeze.
-pub(crate) const DIRTY_FIRST: u8 = 4;
+/// Changed since the last freeze.
+pub(crate) const DIRTY: u8 = 2;
 /// The database, or a pending freeze, may contain this key.
-pub(crate) const STORED: u8 = 8;
-/// Changed by the current task. The undo log contains the previous value.
-pub(crate) const CHANGED: u8 = 16;
+pub(crate) const STORED: u8 = 4;
 /// Used since the last eviction.
-pub(crate) const REFERENCED: u8 = 32;
-/// The key was taken from stored state, and not from a record.
-pub(crate) const RECALLED: u8 = 128;
+pub(crate) const REFERENCED: u8 = 8;
 
-/// A key and its decoded value. Takes 48 bytes for `u64` values.
-pub(crate) struct Entry<P: ?Sized> {
-    pub(crate) key: KeyBytes,
-    /// Estimated heap usage of the value, in bytes.
-    pub(crate) heap_bytes: u32,
+/// Longest row that needs no allocation. This makes an [`Entry`] 48 bytes large.
+const INLINE_BYTES: usize = 37;
+
+/// A key, followed by its stored value. That is empty if the key has none.
+pub(crate) enum RowBytes {
+    Inline { key: u8, length: u8, bytes: [u8; INLINE_BYTES] },
+    Heap { key: usize, bytes: Vec<u8> },
+}
+
+impl RowBytes {
+    #[inline]
+    fn new(key: &[u8], stored: &[u8]) -> Self {
+        let length = key.len() + stored.len();
+        if length > INLINE_BYTES {
+            return RowBytes::Heap { key: key.len(), bytes: [key, stored].concat() };
+        }
+        let mut bytes = [0; INLINE_BYTES];
+        bytes[..key.len()].copy_from_slice(key);
+        bytes[key.len()..length].copy_from_slice(stored);
+        RowBytes::Inline { key: key.len() as u8, length: length as u8, bytes }
+    }
+
+    /// Returns the key and the stored value.
+    #[inline]
+    pub(crate) fn parts(&self) -> (&[u8], &[u8]) {
+        match self {
+            RowBytes::Inline { key, length, bytes } => bytes[..usize::from(*length)].split_at(usize::from(*key)),
+            RowBytes::Heap { key, bytes } => bytes.split_at(*key),
+        }
+    }
+
+    #[inline]
+    pub(crate) fn key(&self) -> &[u8] {
+        self.parts().0
+    }
+
+    #[inline]
+    pub(crate) fn stored(&self) -> &[u8] {
+        self.parts().1
+    }
+
+    #[inline]
+    fn set_stored(&mut self, stored: &[u8]) {
+        match self {
+            RowBytes::Inline { key, length, bytes } if usize::from(*key) + stored.len() <= INLINE_BYTES => {
+                *length = *key + stored.len() as u8;
+                bytes[usize::from(*key)..usize::from(*length)].copy_from_slice(stored);
+            }
+            RowBytes::Heap { key, bytes } if *key + stored.len() >= bytes.capacity() / 2 => {
+                let had_value = bytes.len() > *key;
+                bytes.truncate(*key);
+                if *key + stored.len() > bytes.capacity() {
+                    // A value that has grown will often grow again.
+                    bytes.reserve_exact(stored.len() + if had_value { stored.len() / 8 } else { 0 });
+                }
+                bytes.extend_from_slice(stored);
+            }
+            _ => *self = RowBytes::new(self.key(), stored),
+        }
+    }
+
+    #[inline]
+    fn heap_bytes(&self) -> usize {
+        if let RowBytes::Heap { bytes, .. } = self { bytes.capacity() + ALLOCATION_BYTES } else { 0 }
+    }
+}
+
+/// Like `==`, which would call `memcmp` even for a few bytes.
+#[inline]
+pub(crate) fn is_same(one: &[u8], other: &[u8]) -> bool {
+    match one.len() {
+        length if length != other.len() => false,
+        ..8 => one.iter().eq(other),
+        8..=16 => one.first_chunk::<8>() == other.first_chunk() && one.last_chunk::<8>() == other.last_chunk(),
+        _ => one == other,
+    }
+}
+
+pub(crate) struct Entry {
+    pub(crate) row: RowBytes,
+    /// Its slot in the last task that has looked it up.
+    pub(crate) slot: u32,
     pub(crate) shard: u16,
     pub(crate) flags: u8,
-    pub(crate) value: P,
 }
 
-pub(crate) struct Entries<V> {
-    pub(crate) all: Vec<Entry<Option<V>>>,
-    pub(crate) undo: Vec<Undo<V>>,
-}
-
-impl<V> Drop for Entries<V> {
-    /// A stop and a recovery wait for this, and most of it is waiting for memory.
-    fn drop(&mut self) {
-        for later in AHEAD..if std::mem::needs_drop::<V>() { self.all.len() } else { 0 } {
-            prefetch_heap(&self.all[later].value);
-            self.all[later - AHEAD].value = None;
-        }
-    }
-}
-
-/// [`Entries`] of any type.
-pub(crate) trait Slab: Send {
-    fn len(&self) -> usize;
-    /// Returns an entry, with nothing known about its value.
-    fn head(&self, position: usize) -> &Entry<dyn Send>;
-    /// Prefetches an entry if it exists, without what it has on the heap.
-    fn prefetch(&self, position: u32);
-    /// Reads an entry if it exists, and prefetches what its value has on the heap.
-    fn prefetch_heap(&self, position: u32);
-    /// Puts an entry without a value in place of another, or after the last.
-    fn set(&mut self, position: usize, key: KeyBytes, shard: u16, flags: u8);
-    /// Moves the occupied entries to the front, in place, so that an eviction does not need the memory that it is meant to free.
-    fn pack(&mut self);
-    fn bytes(&self) -> usize;
-}
-
-impl<V: Send + 'static> Slab for Entries<V> {
-    fn len(&self) -> usize {
-        self.all.len()
-    }
-
-    #[inline]
-    fn head(&self, position: usize) -> &Entry<dyn Send> {
-        &self.all[position]
-    }
-
-    #[inline]
-    fn prefetch(&self, position: u32) {
-        if let Some(entry) = self.all.get(position as usize) {
-            prefetch(entry);
-        }
-    }
-
-    #[inline]
-    fn prefetch_heap(&self, position: u32) {
-        if let Some(entry) = self.all.get(position as usize) {
-            prefetch_heap(&entry.value);
-        }
-    }
-
-    fn set(&mut self, position: usize, key: KeyBytes, shard: u16, flags: u8) {
-        let entry = Entry { key, value: None, heap_bytes: 0, shard, flags };
-        if position < self.all.len() {
-            return self.all[position] = entry;
-        }
-        if position == self.all.capacity() {
-            // Doubling could reserve up to half of the memory limit without need.
-            self.all.reserve_exact(if position < 4096 { position.max(16) } else { position / 4 });
-        }
-        self.all.push(entry);
-    }
-
-    fn pack(&mut self) {
-        let mut kept = 0;
-        for position in 0..self.all.len() {
-            if self.all[position].flags & OCCUPIED != 0 {
-                self.all.swap(kept, position);
-                kept += 1;
-            }
-        }
-        self.all.truncate(kept);
-        self.all.shrink_to(kept + kept / 16);
-    }
-
-    fn bytes(&self) -> usize {
-        self.all.capacity() * size_of::<Entry<Option<V>>>()
-    }
-}
-
-pub(crate) struct Table<S: ?Sized> {
+#[derive(Default)]
+pub(crate) struct Table {
+    pub(crate) entries: Vec<Entry>,
     index: KeyIndex,
     free: Vec<u32>,
-    key_heap_bytes: usize,
-    /// Sum of the entries' `heap_bytes`. Code that changes an entry must update it.
-    pub(crate) value_heap_bytes: usize,
-    pub(crate) entries: S,
+    heap_bytes: usize,
 }
 
-impl<V> Table<Entries<V>> {
-    pub(crate) fn new() -> Self {
-        Table {
-            entries: Entries { all: Vec::new(), undo: Vec::new() },
-            index: KeyIndex::default(),
-            free: Vec::new(),
-            key_heap_bytes: 0,
-            value_heap_bytes: 0,
-        }
-    }
-}
-
-impl<S: Slab + ?Sized> Table<S> {
+impl Table {
     #[inline]
     pub(crate) fn find(&self, hash: u64, key: &[u8]) -> Option<u32> {
-        self.index.find(hash as u32, |entry| self.entries.head(entry as usize).key.as_bytes() == key)
+        self.index.find(hash as u32, |entry| is_same(self.entries[entry as usize].row.key(), key))
     }
 
     /// Sets `found` to the likely entries of many keys, in order, and prefetches them. Reads the index for all keys first and then
@@ -153,23 +122,29 @@ impl<S: Slab + ?Sized> Table<S> {
         }
         found.resize(keys.len(), None);
         for ((hash, _), found) in keys.iter().zip(&mut *found) {
-            *found = self.index.find(*hash as u32, is_any);
+            *found = self.index.find(*hash as u32, |_| true);
             if let Some(entry) = found {
-                self.entries.prefetch(*entry);
+                self.prefetch(*entry);
             }
         }
-        if self.key_heap_bytes > 0 {
-            for entry in found.iter().flatten() {
-                self.prefetch_key(*entry as usize);
-            }
+        if self.heap_bytes > 0 {
+            found.iter().flatten().for_each(|entry| self.prefetch_row(*entry));
         }
     }
 
-    /// Reads an entry, and prefetches its key.
+    /// Prefetches an entry if it exists, without what it has on the heap.
     #[inline]
-    pub(crate) fn prefetch_key(&self, position: usize) {
-        if self.key_heap_bytes > 0 && position < self.entries.len() {
-            prefetch(self.entries.head(position).key.as_bytes());
+    pub(crate) fn prefetch(&self, position: u32) {
+        self.entries.get(position as usize).into_iter().for_each(prefetch);
+    }
+
+    /// Reads an entry if it exists, and prefetches what it has on the heap.
+    #[inline]
+    pub(crate) fn prefetch_row(&self, position: u32) {
+        if self.heap_bytes > 0
+            && let Some(Entry { row: RowBytes::Heap { bytes, .. }, .. }) = self.entries.get(position as usize)
+        {
+            prefetch(bytes.as_slice());
         }
     }
 
@@ -177,45 +152,64 @@ impl<S: Slab + ?Sized> Table<S> {
     ///
     /// # Panics
     /// If the partition would exceed 2^32 - 1 keys, which take 200 GB.
-    pub(crate) fn insert(&mut self, hash: u64, key: KeyBytes, shard: u16, flags: u8) -> u32 {
-        self.key_heap_bytes += key.heap_bytes();
-        let next = || u32::try_from(self.index.len()).ok().filter(|n| *n < u32::MAX);
+    pub(crate) fn insert(&mut self, hash: u64, (key, stored): (&[u8], &[u8]), shard: u16, flags: u8) -> u32 {
+        let entry = Entry { row: RowBytes::new(key, stored), slot: 0, shard, flags: flags | OCCUPIED };
+        self.heap_bytes += entry.row.heap_bytes();
+        let next = || u32::try_from(self.entries.len()).ok().filter(|n| *n < u32::MAX);
         let position = self.free.pop().or_else(next).expect("fewer than 2^32 - 1 keys in a partition");
-        self.entries.set(position as usize, key, shard, flags | OCCUPIED);
+        match self.entries.get_mut(position as usize) {
+            Some(free) => *free = entry,
+            None => {
+                let length = self.entries.len();
+                if length == self.entries.capacity() {
+                    // Doubling could reserve up to half of the memory limit without need.
+                    self.entries.reserve_exact(if length < 4096 { length.max(16) } else { length / 4 });
+                }
+                self.entries.push(entry);
+            }
+        }
         self.index.insert(hash as u32, position);
         position
     }
 
-    /// Removes an entry. Its slot is reused.
+    /// Replaces the stored value of an entry.
+    #[inline]
+    pub(crate) fn set_stored(&mut self, position: u32, stored: &[u8]) {
+        let row = &mut self.entries[position as usize].row;
+        self.heap_bytes -= row.heap_bytes();
+        row.set_stored(stored);
+        self.heap_bytes += row.heap_bytes();
+    }
+
+    /// Removes an entry. Its position is reused.
     pub(crate) fn remove(&mut self, position: u32) {
-        let entry = self.entries.head(position as usize);
+        let entry = &mut self.entries[position as usize];
         debug_assert!(entry.flags & OCCUPIED != 0);
-        let tag = hash::key_hash(entry.key.as_bytes()) as u32;
-        self.key_heap_bytes -= entry.key.heap_bytes();
-        self.value_heap_bytes -= entry.heap_bytes as usize;
-        self.entries.set(position as usize, KeyBytes::default(), 0, 0);
-        self.index.remove(tag, position);
+        self.index.remove(hash::key_hash(entry.row.key()) as u32, position);
+        self.heap_bytes -= entry.row.heap_bytes();
+        (entry.row, entry.flags) = (RowBytes::new(&[], &[]), 0);
         self.free.push(position);
     }
 
     /// Drops the entries that are no longer marked as occupied, and frees their memory. All positions change, so the caller must not
     /// hold any.
     pub(crate) fn close_gaps(&mut self) {
-        self.entries.pack();
-        self.free = Vec::new();
+        self.entries.retain(|entry| entry.flags & OCCUPIED != 0);
+        self.entries.shrink_to(self.entries.len() + self.entries.len() / 16);
         // Free the old index before allocating the new one.
-        self.index = KeyIndex::default();
+        (self.index, self.free, self.heap_bytes) = Default::default();
         self.index = KeyIndex::with_room_for(self.entries.len());
-        self.key_heap_bytes = 0;
-        self.value_heap_bytes = 0;
-        for position in 0..self.entries.len() {
-            let entry = self.entries.head(position);
-            self.prefetch_key(position + AHEAD);
-            self.key_heap_bytes += entry.key.heap_bytes();
-            self.value_heap_bytes += entry.heap_bytes as usize;
-            let tag = hash::key_hash(entry.key.as_bytes()) as u32;
-            self.index.insert(tag, position as u32);
+        for position in 0..self.entries.len() as u32 {
+            let row = &self.entries[position as usize].row;
+            self.prefetch_row(position + AHEAD as u32);
+            self.heap_bytes += row.heap_bytes();
+            self.index.insert(hash::key_hash(row.key()) as u32, position);
         }
+    }
+
+    /// Returns about how long a row is.
+    pub(crate) fn usual_row_bytes(&self) -> usize {
+        24 + self.heap_bytes / self.len().max(1)
     }
 
     /// Returns the number of entries, including those without a value.
@@ -223,19 +217,13 @@ impl<S: Slab + ?Sized> Table<S> {
         self.index.len()
     }
 
-    /// Returns the allocated size in bytes, including the heap usage of keys and values.
+    /// Returns the allocated size in bytes.
     pub(crate) fn bytes(&self) -> usize {
-        self.entries.bytes()
+        self.entries.capacity() * size_of::<Entry>()
             + self.index.bytes()
             + self.free.capacity() * size_of::<u32>()
-            + self.key_heap_bytes
-            + self.value_heap_bytes
+            + self.heap_bytes
     }
-}
-
-#[inline]
-fn is_any(_: u32) -> bool {
-    true
 }
 
 #[cfg(test)]
@@ -248,43 +236,48 @@ mod tests {
 
     #[test]
     fn keys_are_found_after_growth_removal_and_packing() {
-        let mut table: Table<Entries<u32>> = Table::new();
-        for n in 0..10_000 {
+        let mut table = Table::default();
+        for n in 0..10_000_u32 {
             let key = key(n);
             let hash = hash::key_hash(&key);
             assert_eq!(table.find(hash, &key), None);
-            let position = table.insert(hash, KeyBytes::new(&key), 3, 0);
-            table.entries.all[position as usize].value = Some(n);
+            let position = table.insert(hash, (&key, &[]), 3, 0);
+            table.set_stored(position, &n.to_le_bytes());
         }
         for n in (0..10_000).step_by(3) {
             let position = table.find(hash::key_hash(&key(n)), &key(n)).unwrap();
             table.remove(position);
         }
         let before = table.bytes();
-        table
-            .entries
-            .all
-            .iter_mut()
-            .filter(|entry| entry.value.is_some_and(|n| n % 2 == 1))
-            .for_each(|entry| entry.flags = 0);
+        let is_odd = |entry: &&mut Entry| entry.row.stored().first().is_some_and(|low| low % 2 == 1);
+        table.entries.iter_mut().filter(is_odd).for_each(|entry| entry.flags = 0);
         table.close_gaps();
         assert!(table.bytes() < before * 2 / 3);
         for n in 0..10_000 {
             let found = table.find(hash::key_hash(&key(n)), &key(n));
-            let value = found.map(|position| table.entries.all[position as usize].value.unwrap());
-            assert_eq!(value, (n % 3 != 0 && n % 2 == 0).then_some(n), "key {n}");
+            let value = found.map(|position| table.entries[position as usize].row.stored());
+            assert_eq!(value, (n % 3 != 0 && n % 2 == 0).then_some(&n.to_le_bytes()[..]), "key {n}");
         }
         assert_eq!(table.len(), (0..10_000).filter(|n| n % 3 != 0 && n % 2 == 0).count());
     }
 
     #[test]
+    fn a_row_keeps_its_key_while_its_value_grows_and_shrinks_and_gives_its_memory_back() {
+        for key in [&b""[..], b"short", &[7; INLINE_BYTES], &[8; 300]] {
+            let mut table = Table::default();
+            table.insert(1, (key, &[]), 0, 0);
+            let empty = table.bytes();
+            for length in (0..60).chain([5000, 5100, 3000, 90, 2, 40, 0]) {
+                let stored = vec![length as u8; length];
+                table.set_stored(0, &stored);
+                assert_eq!(table.entries[0].row.parts(), (key, &stored[..]));
+                assert!(table.bytes() <= empty + 2 * (key.len() + length) + ALLOCATION_BYTES + 1);
+            }
+        }
+    }
+
+    #[test]
     fn two_keys_of_one_hash_stay_apart() {
-        let mut table: Table<Entries<u32>> = Table::new();
-        let one = table.insert(7, KeyBytes::new(b"one"), 0, 0);
-        let two = table.insert(7, KeyBytes::new(b"two"), 0, 0);
-        assert_eq!(table.find(7, b"one"), Some(one));
-        assert_eq!(table.find(7, b"two"), Some(two));
-        assert_eq!(table.find(7, b"three"), None);
         let directory = tempfile::tempdir().unwrap();
         let store = crate::StateStore::open(directory.path(), None, Default::default()).unwrap();
         let mut partition = store.operator(crate::OperatorSpec::<u32>::new("a", "b")).unwrap().partition(0);
@@ -296,7 +289,7 @@ mod tests {
     }
 
     #[test]
-    fn an_entry_of_a_counter_takes_48_bytes() {
-        assert_eq!(size_of::<Entry<Option<u64>>>(), 48);
+    fn an_entry_takes_48_bytes() {
+        assert_eq!(size_of::<Entry>(), 48);
     }
 }

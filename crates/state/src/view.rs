@@ -6,15 +6,15 @@
 //!
 //! If the changes of a batch take too much memory, they are dropped, and readers see nothing until the database has them.
 
+use crate::changes::take_row;
 use crate::error::Result;
 use crate::hash;
 use crate::key::KeyBytes;
 use crate::partition::full_key;
-use crate::place::{Place, Places};
+use crate::rows::SHARD_BYTES;
 use crate::shared::OperatorShared;
 use crate::store::lock;
-use crate::table::{Entries, Entry, Table};
-use millpond_connector::guard;
+use crate::versions::{Read, Versioned, Versions};
 use parking_lot::Mutex;
 use std::any::Any;
 use std::collections::VecDeque;
@@ -29,53 +29,25 @@ const ATTEMPTS: usize = 10;
 /// Takes the position of a key, and its value.
 pub(crate) type Found<'f> = &'f mut dyn FnMut(usize, Option<&dyn Any>);
 
-/// A key that a task has changed.
-pub(crate) struct Change {
-    pub(crate) key: KeyBytes,
-
-    /// Estimated heap usage of the value.
-    pub(crate) heap_bytes: u32,
-}
-
-/// What a partition has changed since the last batch.
+/// The rows that a partition has changed since the last batch, as the log has them.
 #[derive(Default)]
 pub(crate) struct Collected {
-    changes: Vec<Change>,
-    /// The new value of each change. The lock is never taken; it keeps a partition `Sync`.
-    values: Mutex<Option<Box<dyn Places>>>,
-    /// Number and size of the changes made by finished tasks.
-    finished: (usize, usize),
-    bytes: usize,
+    rows: Vec<u8>,
     /// They took too much memory, and were dropped.
     are_lost: bool,
 }
 
 impl Collected {
-    /// Adds a change of the current task.
-    pub(crate) fn push(&mut self, key: &KeyBytes, value: &dyn Place, heap_bytes: u32, limit_bytes: u64) {
-        if self.are_lost {
-            return;
-        }
-        self.bytes += size_of::<Change>() + size_of_val(value) + key.heap_bytes() + heap_bytes as usize;
-        if self.bytes as u64 > limit_bytes {
-            *self = Collected { are_lost: true, ..Collected::default() };
-            return;
-        }
-        value.copy_to(self.values.get_mut().get_or_insert_with(|| value.list()).at(self.changes.len()));
-        self.changes.push(Change { key: key.clone(), heap_bytes });
-    }
-
-    pub(crate) fn end_task(&mut self, succeeded: bool) {
-        if succeeded {
-            self.finished = (self.changes.len(), self.bytes);
+    pub(crate) fn push(&mut self, rows: &[u8], limit_bytes: u64) {
+        if self.are_lost || (self.rows.len() + rows.len()) as u64 > limit_bytes {
+            *self = Collected { rows: Vec::new(), are_lost: true };
         } else {
-            self.changes.truncate(self.finished.0);
-            self.bytes = self.finished.1;
+            self.rows.extend_from_slice(rows);
         }
     }
 
     pub(crate) fn bytes(&self) -> usize {
-        self.bytes
+        self.rows.len()
     }
 }
 
@@ -95,7 +67,7 @@ struct Hidden {
 }
 
 pub(crate) struct View {
-    tables: Box<[Mutex<Keys>]>,
+    tables: Box<[Mutex<Versions>]>,
     hidden: std::sync::Mutex<Hidden>,
     /// One more than the newest batch that readers see; 0 if they see none.
     shown: AtomicU64,
@@ -105,29 +77,6 @@ pub(crate) struct View {
     room_bytes: AtomicI64,
     /// Held while changes are added or removed. Contains the bytes last reported to the meter.
     changing: std::sync::Mutex<u64>,
-}
-
-struct Keys {
-    table: Table<Entries<Versions>>,
-    /// Two for each entry: the newest value, and the one before.
-    values: Box<dyn Places>,
-    /// Number of times that keys were removed. A reader may add a key only if none was removed since it looked.
-    removals: u64,
-    /// At least the number of keys without a value.
-    emptied: usize,
-}
-
-struct Versions {
-    newest: Version,
-    /// `None` if the value before is only in the database.
-    before: Option<Version>,
-}
-
-/// The value of a key from a batch on.
-struct Version {
-    batch: u64,
-    is_none: bool,
-    heap_bytes: u32,
 }
 
 /// A key that a reader did not find in the view.
@@ -148,10 +97,9 @@ fn in_stored_order(missing: Vec<Missing>, keys: &[KeyBytes], shards: u16) -> (Ve
 
 impl View {
     /// Creates the view of an operator whose state after `batch` is in the database. It shows nothing yet.
-    pub(crate) fn new(batch: u64, of: &dyn Place) -> Self {
-        let keys = || Mutex::new(Keys { table: Table::new(), values: of.list(), removals: 0, emptied: 0 });
+    pub(crate) fn new(batch: u64) -> Self {
         View {
-            tables: (0..TABLES).map(|_| keys()).collect(),
+            tables: (0..TABLES).map(|_| Mutex::default()).collect(),
             hidden: std::sync::Mutex::new(Hidden { batches: VecDeque::new(), lost: None }),
             shown: AtomicU64::new(0),
             stored: AtomicU64::new(batch),
@@ -160,7 +108,7 @@ impl View {
         }
     }
 
-    fn keys(&self, hash: u64) -> &Mutex<Keys> {
+    fn keys(&self, hash: u64) -> &Mutex<Versions> {
         // The index uses the lower bits, and the partition the highest.
         &self.tables[(hash >> 32) as usize % TABLES]
     }
@@ -175,9 +123,7 @@ impl View {
         if are_lost || waiting as u64 > operator.shared.view_limit_bytes() {
             let oldest = hidden.batches.front().map_or(batch, |changes| changes.batch);
             hidden.lost = Some((hidden.lost.map_or(oldest, |(before, _)| before.min(oldest)), batch));
-            let dropped = std::mem::take(&mut hidden.batches);
-            drop(hidden);
-            discard(dropped);
+            hidden.batches.clear();
         }
     }
 
@@ -193,20 +139,17 @@ impl View {
         let lost = || lock(&self.hidden).lost.filter(|(oldest, _)| *oldest <= batch);
         if let Some((_, newest)) = lost() {
             self.shown.store(0, Ordering::SeqCst);
-            self.remove(|_| true, |versions| versions.newest.batch <= newest);
+            self.remove(|_| true, |key| key.batch() <= newest);
         }
-        let (mut replaced, shown) = (Vec::new(), self.shown.load(Ordering::Acquire));
+        let shown = self.shown.load(Ordering::Acquire);
         while let Some(changes) = self.next(batch) {
-            for Collected { changes: keys, values, .. } in changes.partitions {
-                let Some(mut values) = values.into_inner() else { continue };
-                for (number, change) in keys.into_iter().enumerate() {
-                    let hash = hash::key_hash(change.key.as_bytes());
-                    self.keys(hash).lock().put(hash, changes.batch, change, values.at(number), shown);
+            for mut rows in changes.partitions.iter().map(|partition| &partition.rows[..]) {
+                while let Some((full, stored)) = take_row(&mut rows) {
+                    let (key, hash) = (&full[SHARD_BYTES..], hash::key_hash(&full[SHARD_BYTES..]));
+                    self.keys(hash).lock().put(hash, (key, stored), changes.batch, shown);
                 }
-                replaced.push(values);
             }
         }
-        discard(replaced);
         // The compute thread may have dropped some of them meanwhile.
         if lost().is_some() {
             self.shown.store(0, Ordering::SeqCst);
@@ -241,46 +184,20 @@ impl View {
             hidden.lost = hidden.lost.filter(|(_, newest)| *newest > stored);
         }
         if self.room_bytes.load(Ordering::Relaxed) <= 0 {
-            self.remove(|_| true, |versions| versions.newest.batch <= stored);
+            self.remove(|_| true, |key| key.batch() <= stored);
         } else {
-            self.remove(
-                |keys| 2 * keys.emptied > keys.table.entries.all.len(),
-                |versions| versions.newest.batch <= stored && versions.newest.is_none,
-            );
+            self.remove(Versions::is_half_empty, |key| key.batch() <= stored && key.is_removed());
         }
         self.measure(&mut reported, operator);
     }
 
-    fn remove(&self, is_due: impl Fn(&Keys) -> bool, is_removed: impl Fn(&Versions) -> bool) {
-        let mut removed = Vec::new();
-        for mut keys in self.tables.iter().map(Mutex::lock).filter(|keys| is_due(keys)) {
-            keys.removals += 1;
-            let (Keys { table, values, emptied, .. }, mut kept) = (&mut *keys, 0);
-            if table.len() == 0 {
-                continue;
-            }
-            let mut old = values.at(0).list();
-            std::mem::swap(values, &mut old);
-            *emptied = 0;
-            for (position, entry) in table.entries.all.iter_mut().enumerate() {
-                let Some(versions) = entry.value.as_ref().filter(|versions| !is_removed(versions)) else {
-                    entry.flags = 0;
-                    continue;
-                };
-                *emptied += usize::from(versions.newest.is_none);
-                (0..2).for_each(|age| values.at(2 * kept + age).swap(old.at(2 * position + age)));
-                kept += 1;
-            }
-            table.close_gaps();
-            removed.push(old);
-        }
-        discard(removed);
+    fn remove(&self, is_due: impl Fn(&Versions) -> bool, is_removed: impl Fn(&Versioned) -> bool) {
+        self.tables.iter().map(Mutex::lock).filter(|keys| is_due(keys)).for_each(|mut keys| keys.remove(&is_removed));
     }
 
     fn measure(&self, reported: &mut u64, operator: &OperatorShared) {
         let waiting: usize = lock(&self.hidden).batches.iter().map(|changes| changes.bytes).sum();
-        let bytes = waiting
-            + self.tables.iter().map(Mutex::lock).map(|keys| keys.table.bytes() + keys.values.bytes()).sum::<usize>();
+        let bytes = waiting + self.tables.iter().map(Mutex::lock).map(|keys| keys.bytes()).sum::<usize>();
         operator.shared.meter.report(reported, bytes as u64);
         let room = operator.shared.view_limit_bytes().saturating_sub(bytes as u64);
         self.room_bytes.store(i64::try_from(room).unwrap_or(i64::MAX), Ordering::Relaxed);
@@ -302,20 +219,18 @@ impl View {
 
     /// Returns false if values of the batch have been replaced.
     fn read_batch(&self, operator: &OperatorShared, batch: u64, keys: &[KeyBytes], found: Found<'_>) -> Result<bool> {
-        let mut missing = Vec::new();
+        let (mut missing, mut value) = (Vec::new(), (operator.of.empty)());
         for (number, key) in keys.iter().enumerate() {
             let hash = hash::key_hash(key.as_bytes());
             let here = &mut *self.keys(hash).lock();
-            let Some(position) = here.table.find(hash, key.as_bytes()) else {
+            let Some(position) = here.find(hash, key.as_bytes()) else {
                 missing.push(Missing { number, hash, removals: Some(here.removals) });
                 continue;
             };
-            let Some(versions) = &here.table.entries.all[position as usize].value else { continue };
-            match &versions.before {
-                _ if versions.newest.batch <= batch => found(number, here.values.at(2 * position as usize).get()),
-                Some(before) if before.batch <= batch => found(number, here.values.at(2 * position as usize + 1).get()),
-                Some(_) => return Ok(false),
-                None => missing.push(Missing { number, hash, removals: None }),
+            match here.read(position, batch, operator, &mut value)? {
+                Read::Value(value) => found(number, value),
+                Read::Replaced => return Ok(false),
+                Read::InDatabase => missing.push(Missing { number, hash, removals: None }),
             }
         }
         if missing.is_empty() {
@@ -333,10 +248,11 @@ impl View {
         found: Found<'_>,
     ) -> Result<bool> {
         let (full, missing) = in_stored_order(missing, keys, operator.shared.options.shards);
-        let mut values = Vec::from_iter(full.iter().map(|_| (operator.of.empty)()));
+        let mut values = vec![Vec::new(); full.len()];
         let full: Vec<&[u8]> = full.iter().map(Vec::as_slice).collect();
         operator.shared.database.get_sorted(&operator.name, operator.layout(), &full, |position, stored| {
-            stored.map_or(Ok(()), |stored| operator.form().decode(stored, &mut *values[position]))
+            values[position] = stored.unwrap_or_default().to_vec();
+            Ok(())
         })?;
         // If the view was emptied, the database may be older than the batch. Once it shows something again, `stored` is newer.
         let is_shown = self.shown.load(Ordering::SeqCst) > 0;
@@ -344,68 +260,27 @@ impl View {
         if stored > batch || !is_shown {
             return Ok(false);
         }
-        for (Missing { number, hash, removals }, value) in missing.into_iter().zip(values) {
+        let mut value = (operator.of.empty)();
+        for (Missing { number, hash, removals }, bytes) in missing.into_iter().zip(values) {
+            operator.form().decode_into(&bytes, &mut *value)?;
             found(number, value.get());
-            if let Some(removals) = removals.filter(|_| !value.is_none()) {
-                self.keep(operator, stored, hash, &keys[number], removals, value);
+            if let Some(removals) = removals.filter(|_| !bytes.is_empty()) {
+                self.keep(stored, hash, (keys[number].as_bytes(), &bytes), removals);
             }
         }
         Ok(true)
     }
 
-    /// Adds a value that was read from the database, if there is room.
-    fn keep(
-        &self,
-        operator: &OperatorShared,
-        stored: u64,
-        hash: u64,
-        key: &KeyBytes,
-        removals: u64,
-        mut value: Box<dyn Place>,
-    ) {
-        let heap_bytes = operator.heap_bytes(&*value);
-        let bytes = size_of::<Entry<Versions>>() + 2 * size_of_val(&*value) + key.heap_bytes() + heap_bytes as usize;
-        if self.room_bytes.fetch_sub(bytes as i64, Ordering::Relaxed) < bytes as i64 {
+    /// Adds a row that was read from the database, if there is room.
+    fn keep(&self, batch: u64, hash: u64, (key, stored): (&[u8], &[u8]), removals: u64) {
+        let bytes = (size_of::<Versioned>() + key.len() + stored.len()) as i64;
+        if self.room_bytes.fetch_sub(bytes, Ordering::Relaxed) < bytes {
             return;
         }
         let mut here = self.keys(hash).lock();
         // If it was changed and removed in the meantime, this value is outdated.
-        if here.removals == removals && here.table.find(hash, key.as_bytes()).is_none() {
-            here.put(hash, stored, Change { key: key.clone(), heap_bytes }, &mut *value, 0);
+        if here.removals == removals && here.find(hash, key).is_none() {
+            here.put(hash, (key, stored), batch, 0);
         }
-    }
-}
-
-/// Drops values of the program, which may panic.
-fn discard<T>(values: T) {
-    guard::call_or_log(guard::Place::Drop, "a state", || drop(values));
-}
-
-impl Keys {
-    /// Sets the value of a key from `batch` on, in exchange for the one that no reader needs any more. `shown` is one more than the
-    /// newest batch that readers see.
-    fn put(&mut self, hash: u64, batch: u64, Change { key, heap_bytes }: Change, value: &mut dyn Place, shown: u64) {
-        self.emptied += usize::from(value.is_none());
-        let newest = Version { batch, is_none: value.is_none(), heap_bytes };
-        let position = match self.table.find(hash, key.as_bytes()) {
-            Some(position) => position,
-            None => self.table.insert(hash, key, 0, 0),
-        };
-        let entry = &mut self.table.entries.all[position as usize];
-        value.swap(self.values.at(2 * position as usize));
-        let versions = match entry.value.take() {
-            None => Versions { newest, before: None },
-            Some(Versions { newest: unseen, before }) if unseen.batch >= shown => Versions { newest, before },
-            Some(Versions { newest: seen, .. }) => {
-                value.swap(self.values.at(2 * position as usize + 1));
-                Versions { newest, before: Some(seen) }
-            }
-        };
-        let heap_bytes =
-            versions.newest.heap_bytes.saturating_add(versions.before.as_ref().map_or(0, |before| before.heap_bytes));
-        self.table.value_heap_bytes += heap_bytes as usize;
-        self.table.value_heap_bytes -= entry.heap_bytes as usize;
-        entry.heap_bytes = heap_bytes;
-        entry.value = Some(versions);
     }
 }

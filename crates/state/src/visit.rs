@@ -1,23 +1,20 @@
-//! Visits all keys of a partition: first those in memory, in one pass over the slab, then those that are only in the
+//! Visits all keys of a partition: first those in memory, in one pass over the table, then those that are only in the
 //! database, streamed in key order. Keys read on the way stay in memory while there is room. Changes to the others are
 //! written to a sorted file outside the database (H8).
-//!
-//! Encodings are compared to find out whether a visit has changed a value, so returning the same value causes no write.
+
+use std::any::Any;
+use std::cell::{Cell, OnceCell};
 
 use crate::StateValue;
 use crate::error::{Error, Result};
 use crate::evicted::Evicted;
 use crate::hash;
-use crate::key::KeyBytes;
+use crate::kept::LARGE_BYTES;
 use crate::partition::Partition;
-use crate::place::{Place, other_type};
-use crate::rows::SHARD_BYTES;
+use crate::prefetch::AHEAD;
 use crate::slot::Slot;
-use crate::table::{CHANGED, Entry, REFERENCED, STORED};
-use crate::task::Core;
-use crate::values::AnyPartition;
-use millpond_connector::codec::AnyCodec;
-use std::any::Any;
+use crate::table::{OCCUPIED, REFERENCED, STORED};
+use crate::task::{Core, EDITED, LISTED};
 
 /// Number of keys read between checks of the memory limit.
 const ROOM_EVERY: usize = 64;
@@ -57,92 +54,33 @@ const ROOM_EVERY: usize = 64;
 /// # Ok::<(), millpond_state::Error>(())
 /// ```
 pub struct Visit<'a, V> {
-    seen: Seen<'a>,
-    value: &'a mut Option<V>,
+    seen: &'a Seen<'a>,
+    value: OnceCell<Option<V>>,
+    out: &'a mut Vec<u8>,
+    flags: u8,
 }
 
-/// A visit apart from its value.
+/// A row as a visit finds it.
 pub(crate) struct Seen<'a> {
+    core: &'a Core,
     slot: Option<Slot>,
     key: &'a [u8],
-    /// Receives the previous encoding at the first change; `None` if it is not needed.
-    before: Option<&'a mut Vec<u8>>,
-    codec: AnyCodec,
-    progress: &'a mut Progress,
+    /// Empty if the key has no value, unless the task has one that is not encoded yet.
+    stored: &'a [u8],
+    /// Where the table has this value.
+    entry: Option<u32>,
+    /// Whether the visit has not encoded a value yet.
+    is_first: &'a Cell<bool>,
 }
 
-impl Seen<'_> {
-    #[inline]
-    fn begin_change(&mut self, value: &(impl Place + ?Sized)) {
-        if !std::mem::replace(&mut self.progress.changed, true)
-            && let Some(before) = &mut self.before
-            && let Err(error) = value.encode(self.codec, before)
-        {
-            self.progress.error = Some(error.into());
-        }
-    }
-}
-
-/// The wide loads of `memcmp` would wait for the narrow stores that have just written a short value.
-#[inline]
-fn is_same(one: &[u8], other: &[u8]) -> bool {
-    if one.len() <= 16 { one.iter().eq(other) } else { one == other }
-}
-
-/// Visits a value of any type, and returns whether to go on.
-type Visitor<'f> = &'f mut dyn FnMut(Seen<'_>, &mut dyn Place) -> bool;
+/// Gets a row, and returns whether it has appended another stored value for it. Appending nothing removes the key.
+type Visitor<'f> = &'f mut dyn FnMut(&Seen<'_>, &mut Vec<u8>) -> Result<bool>;
 
 pub(crate) type IsRemoved<'f> = &'f mut dyn FnMut(&[u8], Option<&dyn Any>) -> millpond_connector::Result<bool>;
 
-/// Progress of the current visit, for the rollback if the visiting function panics.
-#[derive(Default)]
-pub(crate) struct Progress {
-    /// The visited slot, unless the undo log already contains its previous value.
-    slot: Option<u32>,
-    /// Start of the previous value in `undo_bytes`.
-    start: usize,
-    changed: bool,
-    error: Option<Error>,
-}
-
-impl Progress {
-    #[inline]
-    fn begin<'a>(
-        &'a mut self,
-        slot: u32,
-        key: &'a KeyBytes,
-        flags: u8,
-        undo: &'a mut Vec<u8>,
-        codec: AnyCodec,
-    ) -> Seen<'a> {
-        let is_first = flags & CHANGED == 0;
-        *self = Progress { slot: is_first.then_some(slot), start: undo.len(), changed: false, error: None };
-        Seen { slot: Some(Slot(slot)), key: key.as_bytes(), before: is_first.then_some(undo), codec, progress: self }
-    }
-
-    /// Ends a visit and returns true, unless it has made the task's first change to the encoding of its value.
-    #[inline]
-    fn ends_unchanged(
-        &mut self,
-        value: &(impl Place + ?Sized),
-        undo: &mut Vec<u8>,
-        codec: AnyCodec,
-        scratch: &mut Vec<u8>,
-    ) -> Result<bool> {
-        if self.changed && self.slot.is_some() {
-            if self.error.is_some() || value.get().is_none() {
-                return Ok(false);
-            }
-            scratch.clear();
-            value.encode(codec, scratch)?;
-            if !is_same(scratch, &undo[self.start..]) {
-                return Ok(false);
-            }
-            undo.truncate(self.start);
-        }
-        self.slot = None;
-        Ok(true)
-    }
+/// Ends a visit whose function has failed. Its own error is reported instead.
+fn ended() -> Error {
+    Error::misuse("the visit has ended")
 }
 
 impl<V: StateValue> Visit<'_, V> {
@@ -152,7 +90,7 @@ impl<V: StateValue> Visit<'_, V> {
         self.seen.key
     }
 
-    /// Returns the key's slot; `None` if the key is not in memory. A key that the task has looked up before has one.
+    /// Returns the key's slot if the task has looked it up or changed it before.
     #[inline]
     pub fn slot(&self) -> Option<Slot> {
         self.seen.slot
@@ -161,14 +99,15 @@ impl<V: StateValue> Visit<'_, V> {
     /// Returns the value, which is present until it is taken.
     #[inline]
     pub fn get(&self) -> Option<&V> {
-        self.value.as_ref()
+        self.value.get_or_init(|| self.seen.core.decode((self.seen.stored, self.seen.entry))).as_ref()
     }
 
     /// Returns the value for modification. Setting it to `None` removes the key.
     #[inline]
     pub fn get_mut(&mut self) -> &mut Option<V> {
-        self.seen.begin_change(self.value);
-        self.value
+        self.get();
+        self.flags = EDITED;
+        self.value.get_mut().expect("the value is decoded")
     }
 
     /// Takes the value. Put it back with [`put`](Self::put); otherwise the key is removed.
@@ -180,7 +119,28 @@ impl<V: StateValue> Visit<'_, V> {
     /// Sets the value. `None` removes the key.
     #[inline]
     pub fn put(&mut self, value: Option<V>) {
-        *self.get_mut() = value;
+        (self.value, self.flags) = (value.into(), EDITED);
+    }
+
+    /// Like [`put`](Self::put), for a value that the caller still needs. The visit must not use the value afterwards.
+    ///
+    /// # Errors
+    /// [`Codec`](crate::ErrorKind::Codec) if the value would not come back as it is.
+    #[inline]
+    pub fn put_encoded(&mut self, value: Option<&V>) -> Result<()> {
+        (self.value, self.flags) = (OnceCell::new(), LISTED);
+        self.seen.encode(value, self.out)
+    }
+}
+
+impl Seen<'_> {
+    #[inline]
+    fn encode<V: StateValue>(&self, value: Option<&V>, out: &mut Vec<u8>) -> Result<()> {
+        let Some(value) = value else { return Ok(()) };
+        self.core
+            .form
+            .encode(value, self.is_first.replace(false), out)
+            .map_err(|error| error.context(self.core.operator.named()))
     }
 }
 
@@ -194,29 +154,42 @@ impl<V: StateValue> Partition<V> {
     ///
     /// # Errors
     /// Any error returned by `visit`. A failed or corrupt read. [`Misuse`](crate::ErrorKind::Misuse) if misses are not
-    /// loaded, or while changes of this partition are spilled outside the database.
+    /// loaded, or while changes of this partition are spilled outside the database. The task must then be rolled back.
     pub fn visit_all<E: From<Error>>(
         &mut self,
         mut visit: impl FnMut(&mut Visit<'_, V>) -> Result<(), E>,
     ) -> Result<(), E> {
-        self.core().begin_visits()?;
-        let mut scratch = Vec::new();
-        for slot in 0..self.0.table.entries.all.len() as u32 {
-            let Core { table, undo_bytes, form, visiting, .. } = &mut self.0;
-            let Entry { key, flags, value: value @ Some(_), .. } = &mut table.entries.all[slot as usize] else {
-                continue;
-            };
-            visit(&mut Visit { seen: visiting.begin(slot, key, *flags, undo_bytes, form.codec), value })?;
-            if !visiting.ends_unchanged(value, undo_bytes, form.codec, &mut scratch)? {
-                self.core().end_visit(slot)?;
+        let (values, mut outcome) = (&mut self.values, Ok(()));
+        let visited = self.core.visit_all(&mut |seen, out| {
+            let cell = seen.slot.map(|slot| &mut values[slot.index()]);
+            if cell.as_ref().and_then(|cell| cell.get()).map_or(seen.stored.is_empty(), Option::is_none) {
+                return Ok(false);
             }
-        }
-        let mut outcome = Ok(());
-        let visited = self.core().visit_evicted(&mut |seen, value| {
-            let Some(value) = (value as &mut dyn Any).downcast_mut() else { other_type() };
-            outcome = visit(&mut Visit { seen, value });
-            outcome.is_ok()
+            let mut visited = Visit { seen, value: OnceCell::new(), out, flags: 0 };
+            if let Some(cell) = cell {
+                visited.value = std::mem::take(cell);
+            } else if seen.entry.is_none() {
+                let loaded = seen.core.form.decode(seen.stored).map_err(|error| seen.core.operator.unreadable(error));
+                visited.value = Some(loaded?).into();
+            }
+            if let Err(error) = visit(&mut visited) {
+                outcome = Err(error);
+                return Err(ended());
+            }
+            let Visit { value, out, flags, .. } = visited;
+            if flags == EDITED {
+                seen.encode(value.get().and_then(Option::as_ref), out)?;
+            }
+            match (seen.slot, seen.entry) {
+                (Some(slot), _) => values[slot.index()] = value,
+                (None, Some(entry)) if flags == 0 && seen.stored.len() >= LARGE_BYTES => {
+                    value.into_inner().flatten().into_iter().for_each(|value| seen.core.keep(entry, value));
+                }
+                _ => {}
+            }
+            Ok(flags != 0)
         });
+        self.add_cells();
         outcome?;
         Ok(visited?)
     }
@@ -225,100 +198,63 @@ impl<V: StateValue> Partition<V> {
 impl Core {
     /// Removes the keys for which `is_removed` says so.
     pub(crate) fn remove_where(&mut self, is_removed: IsRemoved<'_>) -> millpond_connector::Result<()> {
-        let mut outcome = Ok(false);
-        self.visit_all(&mut |mut seen, value| {
+        let (mut value, mut outcome) = ((self.operator.of.empty)(), Ok(false));
+        let visited = self.visit_all(&mut |seen, _| {
+            let decoded = seen.core.form.decode_into(seen.stored, &mut *value);
+            decoded.map_err(|error| seen.core.operator.unreadable(error))?;
             outcome = is_removed(seen.key, value.get());
-            if matches!(outcome, Ok(true)) {
-                seen.begin_change(value);
-                value.set(None);
-            }
-            outcome.is_ok()
-        })?;
-        outcome.map(drop)
+            outcome.as_ref().copied().map_err(|_| ended())
+        });
+        outcome?;
+        Ok(visited?)
     }
 
-    fn begin_visits(&mut self) -> Result<()> {
+    fn visit_all(&mut self, visit: Visitor<'_>) -> Result<()> {
         self.operator.shared.check_poison()?;
         if !self.misses.is_empty() {
             return Err(Error::misuse("load_misses comes before visit_all"));
         }
         self.check_spills()?;
-        self.open_task();
-        Ok(())
-    }
-
-    fn visit_all(&mut self, visit: Visitor<'_>) -> Result<()> {
-        self.begin_visits()?;
-        let mut scratch = Vec::new();
-        for slot in 0..self.table.entries.len() as u32 {
-            if !self.visit_slot(slot, &mut scratch, visit)? {
-                return Ok(());
+        let (mut new, is_first) = (Vec::new(), &Cell::new(true));
+        for position in 0..self.table.entries.len() as u32 {
+            self.table.prefetch_row(position + AHEAD as u32);
+            let (entry, slot) = (&self.table.entries[position as usize], self.slot_at(position));
+            let (key, stored) = entry.row.parts();
+            if entry.flags & OCCUPIED == 0 || slot.is_none() && stored.is_empty() {
+                continue;
+            }
+            let (stored, entry) = slot.map_or((stored, Some(position)), |slot| self.stored(slot));
+            new.clear();
+            if visit(&Seen { core: self, slot, key, stored, entry, is_first }, &mut new)?
+                && (slot.is_some() || new != stored)
+            {
+                self.change(position, &new);
             }
         }
-        self.visit_evicted(visit)
-    }
-
-    fn visit_evicted(&mut self, visit: Visitor<'_>) -> Result<()> {
         if !matches!(self.evicted, Evicted::Nothing) {
-            self.visit_stored(&mut Vec::new(), visit)?;
+            self.visit_stored(visit, is_first)?;
         }
         self.report();
         Ok(())
     }
 
-    #[inline]
-    fn visit_slot(&mut self, slot: u32, scratch: &mut Vec<u8>, visit: Visitor<'_>) -> Result<bool> {
-        let entry = &mut self.table.entries[slot as usize];
-        // The key was looked up and does not exist, or its removal is pending.
-        if entry.value.is_none() {
-            return Ok(true);
-        }
-        let seen = self.visiting.begin(slot, &entry.key, entry.flags, &mut self.undo_bytes, self.form.codec);
-        if !visit(seen, &mut entry.value) {
-            return Ok(false);
-        }
-        if !self.visiting.ends_unchanged(&entry.value, &mut self.undo_bytes, self.form.codec, scratch)? {
-            self.end_visit(slot)?;
-        }
-        Ok(true)
+    fn change(&mut self, entry: u32, stored: &[u8]) {
+        let (slot, start) = (self.use_entry(entry), self.changes.len());
+        self.changes.extend_from_slice(stored);
+        self.list(slot, start);
     }
 
-    /// Records the change made by a visit.
-    fn end_visit(&mut self, slot: u32) -> Result<()> {
-        if let Some(error) = self.visiting.error.take() {
-            // The previous value could not be encoded, so it cannot be restored.
-            self.operator.poison(&error);
-            return Err(error);
-        }
-        self.note_change(slot, self.visiting.start);
-        self.visiting.slot = None;
-        Ok(())
-    }
-
-    /// Records the change of a visit that failed or panicked, so that the rollback undoes it.
-    pub(crate) fn note_broken_visit(&mut self) {
-        let Progress { slot, start, changed, error } = std::mem::take(&mut self.visiting);
-        if let Some(error) = error {
-            // The previous value could not be encoded, so it cannot be restored.
-            self.operator.poison(&error);
-        }
-        if let (Some(slot), true) = (slot, changed) {
-            self.note_change(slot, start);
-        }
-    }
-
-    fn visit_stored(&mut self, scratch: &mut Vec<u8>, visit: Visitor<'_>) -> Result<()> {
-        let (mut value, mut goes_on) = ((self.operator.of.empty)(), true);
+    fn visit_stored(&mut self, visit: Visitor<'_>, is_first: &Cell<bool>) -> Result<()> {
         let operator = self.operator.clone();
         let shared = &operator.shared;
         let (from, to) = self.shard_range();
         let mut file = shared.database.table_file(shared.spill_file(), operator.layout());
-        let (mut has_room, mut since_look, mut streamed) = (shared.has_room(), 0, 0_u64);
+        let (mut has_room, mut since_look, mut streamed, mut new) = (shared.has_room(), 0, 0_u64, Vec::new());
         let outcome = shared.database.scan(&operator.name, &from, Some(to), |full, stored| -> Result<bool> {
-            let key = full.get(SHARD_BYTES..).ok_or_else(|| {
+            let (shard, key) = full.split_first_chunk().ok_or_else(|| {
                 Error::corrupt(format!("operator `{}`: a stored key is shorter than its shard", operator.name))
             })?;
-            let hash = hash::key_hash(key);
+            let (shard, hash) = (u16::from_be_bytes(*shard), hash::key_hash(key));
             if self.table.find(hash, key).is_some() {
                 return Ok(true);
             }
@@ -326,50 +262,27 @@ impl Core {
                 streamed += 1;
                 return Ok(true);
             }
-            self.form.decode(stored, &mut *value).map_err(|error| operator.unreadable(error))?;
             since_look += 1;
             if since_look >= ROOM_EVERY {
                 since_look = 0;
                 self.report();
                 has_room = shared.has_room();
             }
+            new.clear();
+            let is_changed =
+                visit(&Seen { core: self, slot: None, key, stored, entry: None, is_first }, &mut new)? && new != stored;
             if has_room {
-                let shard = u16::from_be_bytes([full[0], full[1]]);
-                let slot = self.table.insert(hash, KeyBytes::new(key), shard, STORED | REFERENCED);
-                let entry = &mut self.table.entries[slot as usize];
-                entry.value.swap(&mut *value);
-                entry.heap_bytes = operator.heap_bytes(&entry.value);
-                self.table.value_heap_bytes += entry.heap_bytes as usize;
-                goes_on = self.visit_slot(slot, scratch, visit)?;
-                return Ok(goes_on);
-            }
-            streamed += 1;
-            let mut progress = Progress::default();
-            goes_on = visit(
-                Seen { slot: None, key, before: None, codec: self.form.codec, progress: &mut progress },
-                &mut *value,
-            );
-            if !goes_on {
-                return Ok(false);
-            }
-            if !progress.changed {
+                let entry = self.table.insert(hash, (key, stored), shard, STORED | REFERENCED);
+                if is_changed {
+                    self.change(entry, &new);
+                }
                 return Ok(true);
             }
-            if value.is_none() {
-                self.task_removed += 1;
-                file.put(full, None)?;
-            } else {
-                scratch.clear();
-                self.form.encode(&*value, scratch)?;
-                if scratch[..] == *stored {
-                    return Ok(true);
-                }
-                value.check(self.form.codec, false).map_err(|error| error.context(operator.named()))?;
-                file.put(full, Some(scratch))?;
-            }
-            self.staged.push(shared, (u16::from_be_bytes([full[0], full[1]]), key), &*value, &self.form)?;
-            if let Some(served) = &mut self.served {
-                served.push(&KeyBytes::new(key), &*value, operator.heap_bytes(&*value), shared.collected_limit_bytes());
+            streamed += 1;
+            if is_changed {
+                self.task_removed += i64::from(new.is_empty());
+                file.put(full, Some(&new[..]).filter(|new| !new.is_empty()))?;
+                self.stage(shard, key, &new)?;
             }
             Ok(true)
         });
@@ -380,7 +293,7 @@ impl Core {
         }
         outcome?;
         finished?;
-        if streamed == 0 && goes_on {
+        if streamed == 0 {
             self.evicted = Evicted::Nothing;
         }
         Ok(())

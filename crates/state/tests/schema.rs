@@ -228,10 +228,10 @@ fn h16_a_visit_cannot_store_what_does_not_come_back_either() -> Result<()> {
     put(&store, &sparse, &[("a", Some(Sparse { note: "x".into(), n: 1 }))]);
     pond.checkpoint(&store, 1);
     let mut partition = sparse.partition(0);
-    partition.visit_all(|visit| -> Result<()> {
+    let visited = partition.visit_all(|visit| -> Result<()> {
         visit.put(Some(Sparse { note: String::new(), n: 2 }));
         Result::Ok(())
-    })?;
-    assert_eq!(partition.commit_task().unwrap_err().kind(), ErrorKind::Codec);
+    });
+    assert_eq!(visited.unwrap_err().kind(), ErrorKind::Codec);
     Ok(())
 }

@@ -45,10 +45,6 @@ places! {
     TaskEnd "",
     /// Functions that run once per batch, outside tasks: those of `transform` and `for_each_rdd`.
     Output "",
-    /// Encoding of changed state between two batches.
-    Freeze "",
-    /// Eviction of unchanged state from memory.
-    Evict "",
     /// Opening stored state, including its migration to a new schema version.
     OpenState "",
     /// Reading of state for `Running::state`, between two batches.

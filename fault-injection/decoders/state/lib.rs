@@ -73,11 +73,8 @@ pub fn split_stored(stored: &[u8]) -> Result<(u32, &[u8])> {
 ///
 /// # Errors
 /// serde cannot encode the value.
-pub fn encode_stored<V: serde::Serialize + serde::de::DeserializeOwned + Clone + Send + 'static>(
-    value: &V,
-    schema_version: u32,
-) -> Result<Vec<u8>> {
+pub fn encode_stored<V: place::StateValue>(value: &V, schema_version: u32) -> Result<Vec<u8>> {
     let mut out = Vec::new();
     let codec = millpond_connector::codec::AnyCodec::of::<V>();
-    rows::StoredForm { codec, schema_version }.encode(&Some(value.clone()), &mut out).map(|()| out)
+    rows::StoredForm { codec, schema_version }.encode(value, false, &mut out).map(|()| out)
 }

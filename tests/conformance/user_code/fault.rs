@@ -93,7 +93,7 @@ impl Drop for Total {
     fn drop(&mut self) {
         // Schema tracing creates made-up values, which belong to no world.
         let is_ours = self.0 < FAULTS.lock().unwrap_or_else(PoisonError::into_inner).len();
-        if is_ours && matches!(here(), None | Some(Place::Evict | Place::CloseState)) {
+        if is_ours && matches!(here(), None | Some(Place::CloseState)) {
             fault_of(self.0).may_panic();
         }
     }

@@ -94,10 +94,10 @@ families! {
     UNREADABLE_PARTITIONS: Gauge "millpond_unreadable_partitions" "source", "Partitions that cannot be read at present.";
     HELD_BACK_PARTITIONS: Gauge "millpond_held_back_partitions" "source",
         "Partitions with records behind an open transaction of another producer.";
-    STATE_MEMORY: Gauge "millpond_state_memory_bytes", "Decoded state in memory.";
-    STATE_MEMORY_LIMIT: Gauge "millpond_state_memory_limit_bytes", "Limit of the decoded state in memory.";
+    STATE_MEMORY: Gauge "millpond_state_memory_bytes", "State in memory.";
+    STATE_MEMORY_LIMIT: Gauge "millpond_state_memory_limit_bytes", "Limit of the state in memory.";
     STATE_KEYS: Gauge "millpond_state_keys" "operator", "Keys with a value.";
-    STATE_RESIDENT: Gauge "millpond_state_resident_bytes" "operator", "Decoded state of an operator in memory.";
+    STATE_RESIDENT: Gauge "millpond_state_resident_bytes" "operator", "State of an operator in memory.";
     STATE_DISK: Gauge "millpond_state_disk_bytes" "operator", "Size of an operator's state on disk.";
     CRASH_COST: Gauge "millpond_crash_cost_seconds",
         "Estimated time from the start of a new process to the next result if this one were killed now.";

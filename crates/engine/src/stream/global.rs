@@ -3,7 +3,7 @@
 use std::fmt;
 use std::sync::{Arc, Mutex, PoisonError};
 
-use millpond_state::{PartitionGuard, Slot, hash};
+use millpond_state::{Partition, Slot, hash};
 
 use super::graph::ANY_SLIDE;
 use super::scope::Scope;
@@ -210,7 +210,7 @@ impl<S> fmt::Debug for GlobalState<'_, S> {
 }
 
 /// Locks the partition of the key `()`, whose encoding is empty, and loads the value.
-fn lock<S: Value>(state: &KeyedState<(), S>, env: &RddEnv) -> Result<(PartitionGuard<S>, Slot)> {
+fn lock<S: Value>(state: &KeyedState<(), S>, env: &RddEnv) -> Result<(Partition<S>, Slot)> {
     let hash = hash::key_hash(&[]);
     let mut partition = state.plain()?.partition(hash::partition_of(hash, env.shards, env.partitions));
     let slot = partition.slot(hash, &[]);
@@ -219,7 +219,7 @@ fn lock<S: Value>(state: &KeyedState<(), S>, env: &RddEnv) -> Result<(PartitionG
 }
 
 /// Stores a value. This is no task, so nothing undoes it: a batch that fails later recovers from the checkpoint.
-fn store<S: Value>((mut partition, slot): (PartitionGuard<S>, Slot), value: S) -> Result<Arc<S>> {
+fn store<S: Value>((mut partition, slot): (Partition<S>, Slot), value: S) -> Result<Arc<S>> {
     partition.put(slot, Some(value.clone()));
     partition.commit_task()?;
     Ok(Arc::new(value))

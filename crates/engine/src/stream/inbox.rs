@@ -8,7 +8,7 @@ use std::sync::{Arc, OnceLock, PoisonError, RwLock};
 use millpond_connector::cluster::Shuffled;
 use millpond_connector::codec;
 use millpond_connector::error::{Error, ErrorKind, Result};
-use millpond_state::{Operator, OperatorSpec, PartitionGuard, Slot, StateReader, StateStore, hash};
+use millpond_state::{Operator, OperatorSpec, Partition, Slot, StateReader, StateStore, hash};
 
 use super::delivery::label::{Labelled, Sender};
 use super::delivery::ledger::Ledger;
@@ -199,11 +199,11 @@ struct Rows<'a> {
     operator: Operator<Row>,
     shards: u16,
     partitions: usize,
-    locked: BTreeMap<usize, PartitionGuard<Row>>,
+    locked: BTreeMap<usize, Partition<Row>>,
 }
 
 impl Rows<'_> {
-    fn load(&mut self, number: u64) -> Result<(&mut PartitionGuard<Row>, Slot)> {
+    fn load(&mut self, number: u64) -> Result<(&mut Partition<Row>, Slot)> {
         let mut key = Vec::new();
         codec::encode(&number, &mut key)?;
         let hash = hash::key_hash(&key);

@@ -66,7 +66,7 @@ pub use graph::Graph;
 pub(crate) use inbox::{INHERITED, Inbox, Route};
 pub(crate) use key_forms::JoinedKeys;
 pub use key_forms::KeyForms;
-pub use map_with_state::State;
+pub use map_with_state::{Interpreter, State};
 pub(crate) use map_with_state::{TimedInput, clock_name};
 pub use outside::{Feed, Lagged, Replies, Subscription};
 pub use parts::PartInfo;

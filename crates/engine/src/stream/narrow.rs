@@ -7,7 +7,7 @@ use serde::de::DeserializeOwned;
 
 use super::{DStream, Graph, Upstream};
 use crate::exec::pulsing;
-use crate::rdd::{EachChunk, Rdd, StorageLevel, Untyped, in_chunks, mapping, try_mapping};
+use crate::rdd::{EachChunk, Merge, Rdd, StorageLevel, Untyped, in_chunks, mapping, try_mapping};
 use millpond_connector::error::{BoxError, Error, Result};
 
 impl<'g, T: Send + 'static> DStream<'g, T> {
@@ -38,6 +38,18 @@ impl<'g, T: Send + 'static> DStream<'g, T> {
         f: impl Fn(T) -> Result<U, E> + Send + Sync + 'static,
     ) -> DStream<'g, U> {
         self.cast().map_any("try_map", try_mapping(move |record| f(record).map_err(failed))).cast()
+    }
+
+    /// Like [`try_map`](Self::try_map), for runs of neighbouring records that weigh about `limit` together. It is public for SQL.
+    #[doc(hidden)]
+    pub fn try_map_runs<U: Send + 'static>(
+        self,
+        (weigh, limit): (fn(&T) -> usize, usize),
+        f: impl Fn(Vec<T>) -> Result<U> + Send + Sync + 'static,
+    ) -> DStream<'g, U> {
+        let merge = Merge { weigh, limit, merge: Box::new(move |run| f(run).map_err(failed)) };
+        let (merge, scope) = (Arc::new(merge), self.scope.with_new_keys());
+        self.apply("try_map", move |rdd, label, _| Ok(rdd.merge_runs(label, merge.clone()))).in_scope(scope)
     }
 
     /// Any number of records for each.

@@ -5,7 +5,7 @@ use std::marker::PhantomData;
 use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
 
-use millpond_state::{KeyBlock, Operator, PartitionGuard, Slot, hash};
+use millpond_state::{KeyBlock, Operator, Partition, Slot, hash};
 
 use super::DStream;
 use super::state::{ComputeOnce, Part, Stateful, Types, WindowValues};
@@ -74,7 +74,7 @@ type Function<T, K, S, U> = dyn Fn(BatchTime, Vec<T>, &mut Table<'_, K, S>) -> R
 
 /// The state of [`DStream::with_table`] during one batch: a value of type `S` for each key of type `K`.
 pub struct Table<'t, K, S: Value> {
-    partitions: Vec<PartitionGuard<S>>,
+    partitions: Vec<Partition<S>>,
     shards: u16,
     keys_before: u64,
     types: PhantomData<fn(K, &'t ()) -> &'t ()>,
@@ -210,7 +210,7 @@ impl<T: Send + 'static, K: Key, S: Value, U> Compute<U> for TableRdd<T, K, S, U>
 }
 
 struct StagedTable<S: Value> {
-    partitions: Vec<PartitionGuard<S>>,
+    partitions: Vec<Partition<S>>,
     once: ComputeOnce,
 }
 

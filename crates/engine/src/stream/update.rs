@@ -7,7 +7,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
 
 use millpond_state::KeyBytes;
-use millpond_state::{KeyBlock, PartitionGuard, Slot, prefetch_key};
+use millpond_state::{KeyBlock, Partition, Slot, prefetch_key};
 
 use super::DStream;
 use super::outside::json;
@@ -335,7 +335,7 @@ impl<K: Key, V: Send + 'static, S: Value, O> UpdateRdd<K, V, S, O> {
         buckets: Vec<Bucket<Keyed<K, V>>>,
         groups: &mut Groups,
         out: &mut Out<'_, (K, O)>,
-    ) -> Result<(PartitionGuard<S>, Option<Times>)> {
+    ) -> Result<(Partition<S>, Option<Times>)> {
         let mut state = self.batch.keyed.plain()?.partition(partition);
         let times = self.batch.keyed.begin(&self.batch.opened, &mut state, partition, &self.batch.env)?;
         let count = Bucket::total(&buckets);
@@ -410,18 +410,18 @@ impl<K: Key, V: Send + 'static, S: Value, O> UpdateRdd<K, V, S, O> {
                 }
                 let key: K = codec::decode(visited.key())?;
                 let updated = for_key(&key, || update(task.batch, &key, visited.take()));
-                if let Some(updated) = &updated {
+                visited.put_encoded(updated.as_ref())?;
+                omitted += usize::from(updated.is_none());
+                if let Some(updated) = updated {
                     if let Some(gathered) = &mut gathered {
                         gathered.add(visited.key(), updated.clone())?;
                     }
-                    made.push((key, updated.clone()));
+                    made.push((key, updated));
                     if made.len() == room {
                         out((self.output)(Updated::of(std::mem::replace(&mut made, chunk()))))?;
                         task.enter(&self.batch.label);
                     }
                 }
-                omitted += usize::from(updated.is_none());
-                visited.put(updated);
                 Ok::<_, Error>(())
             })?;
         }

@@ -154,15 +154,15 @@ impl<K: serde::Serialize, V, S: Value> Updates<'_, K, V, S> {
                 watch: Some(self.watch),
                 is_interruptible: false,
             };
-            let stored = self.state.get_mut(self.slots[position]);
+            let stored = self.state.lend(self.slots[position]);
             let had_state = stored.is_some();
-            let updated = f(&key, new, stored.take()).inspect_err(|_| crate::exec::blame::blame(&key))?;
-            if let Some(updated) = &updated {
-                made.kept.push((key, updated.clone()));
+            let updated = f(&key, new, stored).inspect_err(|_| crate::exec::blame::blame(&key))?;
+            self.state.put_encoded(self.slots[position], updated.as_ref())?;
+            if let Some(updated) = updated {
+                made.kept.push((key, updated));
             } else if had_state {
                 made.removed.push(key);
             }
-            *stored = updated;
         }
         Ok(made)
     }

@@ -115,7 +115,9 @@ fn a_restored_store_merges_its_new_small_runs_and_leaves_large_ones_alone() {
     let keys: Vec<String> = (0..2500).map(|key| key.to_string()).collect();
     let save = |store: &StateStore, rows: &_, batch, length: u64| {
         // Hashes cannot be compressed.
-        let row = |key| (0..length).map(|n| millpond_state::hash::key_hash(format!("{key} {n}").as_bytes())).collect();
+        let row = |key| {
+            (0..length).map(|n| millpond_state::hash::key_hash(format!("{batch} {key} {n}").as_bytes())).collect()
+        };
         put::<Vec<u64>>(store, rows, &keys.iter().map(|key| (key.as_str(), Some(row(key)))).collect::<Vec<_>>());
         pond.save(store, batch);
     };

@@ -1,4 +1,4 @@
-//! Frozen changes that are encoded after the freeze: whatever tasks do meanwhile, what is saved is the state at the freeze.
+//! Frozen changes: whatever tasks do meanwhile, what is saved is the state at the freeze.
 
 use crate::common::*;
 use millpond_state::{Error, ErrorKind, Operator, StateStore, StoreOptions, hash};
@@ -8,7 +8,6 @@ use std::hash::{BuildHasher, RandomState};
 
 const KEYS: u64 = 5000;
 
-/// More changes than one partition encodes at a freeze.
 const MANY: u64 = 3000;
 
 fn random(seed: &mut u64) -> u64 {
@@ -101,11 +100,6 @@ fn changes_that_are_saved_in_several_files_are_all_in_the_next_snapshot() {
     assert!(all(&pond.open_with::<u64>("counts").1) == state);
 }
 
-thread_local! {
-    /// Lets a faulty value pass the check at the end of its task.
-    static BEHAVES: std::cell::Cell<bool> = const { std::cell::Cell::new(false) };
-}
-
 /// Cannot be encoded if it is 1, and panics if it is 2.
 #[derive(Clone, Debug, Deserialize)]
 struct Faulty(u64);
@@ -113,23 +107,11 @@ struct Faulty(u64);
 impl Serialize for Faulty {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
         match self.0 {
-            1 if !BEHAVES.get() => Err(S::Error::custom("one is refused")),
-            2 if !BEHAVES.get() => panic!("two is unexpected"),
+            1 => Err(S::Error::custom("one is refused")),
+            2 => panic!("two is unexpected"),
             value => serializer.serialize_newtype_struct("Faulty", &value),
         }
     }
-}
-
-/// Returns a store with many changes, of which the last one cannot be encoded.
-fn faulty(pond: &Pond, value: u64) -> (StateStore, Operator<Faulty>) {
-    let (store, values) = pond.open_with::<Faulty>("values");
-    let keys: Vec<String> = (0..MANY).map(|n| n.to_string()).collect();
-    let changes: Vec<_> = keys.iter().map(|key| (key.as_str(), Some(Faulty(9)))).collect();
-    put(&store, &values, &changes);
-    BEHAVES.set(true);
-    put(&store, &values, &[("last", Some(Faulty(value)))]);
-    BEHAVES.set(false);
-    (store, values)
 }
 
 fn one_partition() -> Pond {
@@ -137,71 +119,55 @@ fn one_partition() -> Pond {
 }
 
 #[test]
-fn a_value_that_cannot_be_saved_makes_the_store_unusable_and_names_the_operator() {
-    for (value, reason) in [(1, "one is refused"), (2, "two is unexpected")] {
-        let pond = one_partition();
-        let (store, values) = faulty(&pond, value);
-        let mut frozen = freeze(&store, 1);
-        let error = frozen.save().unwrap_err();
-        assert_eq!(error.kind(), ErrorKind::Codec);
-        assert!(error.to_string().contains("operator `values`") && error.to_string().contains(reason), "{error}");
-        // The partition is not locked any more.
-        assert_eq!(values.partition(0).commit_task().unwrap_err().kind(), ErrorKind::Poisoned);
-        let error = store.write_behind(frozen).unwrap_err();
-        assert!(error.kind() == ErrorKind::Poisoned && error.to_string().contains(reason), "{error}");
-    }
-}
-
-#[test]
-fn a_task_that_cannot_encode_a_frozen_value_before_its_change_fails() {
+fn h16_a_value_that_cannot_be_encoded_fails_its_task_and_leaves_the_store_usable() {
     let pond = one_partition();
-    let (store, values) = faulty(&pond, 1);
-    let mut frozen = freeze(&store, 1);
-    let error = try_put(&store, &values, &[("last", Some(Faulty(9)))]).unwrap_err();
-    assert_eq!(error.kind(), ErrorKind::Poisoned);
-    assert!(error.to_string().contains("operator `values`") && error.to_string().contains("refused"), "{error}");
-    assert!(frozen.save().is_err(), "the value before the change is missing");
-}
-
-#[test]
-fn a_task_that_panics_while_it_encodes_a_frozen_value_leaves_the_value() {
-    let pond = one_partition();
-    let (store, values) = faulty(&pond, 2);
-    let mut frozen = freeze(&store, 1);
-    let task = std::panic::catch_unwind(std::panic::AssertUnwindSafe(|| put(&store, &values, &[("last", None)])));
-    assert!(task.is_err());
-    assert_eq!(get(&store, &values, "last").map(|value| value.0), Some(2));
-    assert!(frozen.save().unwrap_err().to_string().contains("two is unexpected"));
-}
-
-#[test]
-fn h16_a_visit_that_fails_to_encode_a_frozen_value_makes_the_store_unusable() {
-    let pond = one_partition();
-    let (store, values) = faulty(&pond, 1);
-    let mut frozen = freeze(&store, 1);
-    let mut partition = values.partition(0);
-    let visited = partition.visit_all(|visit| {
-        if visit.get().is_some_and(|value| value.0 == 1) {
-            visit.put(None);
-            // The visit ends before the store looks at the change.
-            return Err(Error::from(millpond_connector::Error::new(millpond_connector::ErrorKind::Program, "enough")));
-        }
-        Ok(())
+    let (store, values) = pond.open_with::<Faulty>("values");
+    put(&store, &values, &[("first", Some(Faulty(9))), ("last", Some(Faulty(9)))]);
+    let frozen = freeze(&store, 1);
+    let changes = |last| [("first", Some(Faulty(8))), ("last", Some(Faulty(last)))];
+    let error = try_put(&store, &values, &changes(1)).unwrap_err();
+    assert_eq!(error.kind(), ErrorKind::Codec);
+    assert!(error.to_string().contains("operator `values`") && error.to_string().contains("one is refused"), "{error}");
+    assert!(std::panic::catch_unwind(std::panic::AssertUnwindSafe(|| put(&store, &values, &changes(2)))).is_err());
+    let visited = values.partition(0).visit_all(|visit| {
+        visit.put(Some(Faulty(1)));
+        Ok::<_, Error>(())
     });
-    assert!(visited.unwrap_err().to_string().contains("enough"));
-    partition.rollback_task();
-    drop(partition);
-    assert_eq!(frozen.save().unwrap_err().kind(), ErrorKind::Poisoned);
+    assert!(visited.unwrap_err().to_string().contains("one is refused"));
+    store.write_behind(frozen).unwrap();
+    assert_eq!(["first", "last"].map(|key| get(&store, &values, key).map(|value| value.0)), [Some(9); 2]);
 }
 
 #[test]
-fn frozen_changes_outlive_no_store() {
+fn a_large_value_that_stays_decoded_is_never_that_of_a_failed_task() {
     let pond = one_partition();
-    let (store, values) = faulty(&pond, 3);
-    let mut frozen = freeze(&store, 1);
-    drop((store, values));
-    let error = frozen.save().unwrap_err();
-    assert!(error.kind() == ErrorKind::Misuse && error.to_string().contains("without their store"), "{error}");
+    let (store, lists) = pond.open_with::<Vec<u64>>("lists");
+    let (key, mut expected) = (encode_key("list"), vec![u64::MAX; 1000]);
+    put(&store, &lists, &[("list", Some(expected.clone()))]);
+    for step in 0..32 {
+        let mut partition = lists.partition(0);
+        let slot = (step % 4 < 3).then(|| partition.slot(hash::key_hash(&key), &key));
+        match (slot, step % 4) {
+            (Some(slot), 0) => partition.get_mut(slot).as_mut().unwrap().push(step),
+            (Some(slot), 1) => {
+                let longer = [partition.lend(slot).unwrap(), vec![step]].concat();
+                partition.put_encoded(slot, Some(&longer)).unwrap();
+            }
+            _ => {
+                let visited = partition.visit_all(|visit| {
+                    visit.get_mut().as_mut().unwrap().push(step);
+                    Ok::<_, Error>(())
+                });
+                visited.unwrap();
+            }
+        }
+        if step % 8 < 4 {
+            partition.commit_task().unwrap();
+            expected.push(step);
+        }
+        drop(partition);
+        assert!(get(&store, &lists, "list") == Some(expected.clone()), "step {step}");
+    }
 }
 
 #[test]

@@ -253,7 +253,7 @@ fn values_that_grow_are_counted() {
     let (store, lists) = pond.open_with::<Vec<u64>>("lists");
     put(&store, &lists, &[("a", Some(vec![1]))]);
     let before = store.memory_bytes();
-    put(&store, &lists, &[("a", Some((0..10_000).collect()))]);
+    put(&store, &lists, &[("a", Some(vec![u64::MAX; 10_000]))]);
     let grown = store.memory_bytes() - before;
     assert!((79_900..100_000).contains(&grown), "{grown}");
     put(&store, &lists, &[("a", None)]);

@@ -180,7 +180,7 @@ fn changes_beyond_the_limit_are_seen_once_they_are_written() {
     let store = StateStore::open(&place.path().join("live"), None, options.clone()).unwrap();
     let operator = store.operator(OperatorSpec::<u64>::new("counts", "count").served(true)).unwrap();
     store.hold_changes(true);
-    let all = keys(0..20_000);
+    let all = keys(0..80_000);
     set(&operator, &options, &all[..10], Some(1));
     store.computed(1);
     set(&operator, &options, &all, Some(2));

@@ -36,6 +36,8 @@ impl<T: Serialize + ?Sized> AnyValue for &T {
 pub(super) enum Trial {
     /// Only if the choice of the codec depends on it.
     ToChoose,
+    /// Also as far as [`AnyType::check`] finds that necessary.
+    OfOutline,
     /// Also if the structure does not prove that the value comes back.
     UnlessProven,
     Always,
@@ -97,6 +99,10 @@ impl AnyType {
         let is_positional = found.is_some_and(|found| {
             (takes_decimals || !found.has_asking_decimals) && !found.is_ambiguous && !found.has_needless_zeros
         });
+        if trial == Trial::OfOutline && !(is_plain && is_positional) {
+            self.check(value)?;
+        }
+        let trial = if trial == Trial::OfOutline { Trial::ToChoose } else { trial };
         if is_positional {
             value.bincode(out)?;
         }

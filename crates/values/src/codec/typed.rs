@@ -30,9 +30,10 @@ use crate::error::Result;
 ///
 /// bytes.clear();
 /// codec.encode_checked(&None, &mut bytes)?;
+/// codec.check_and_encode(&None, &mut bytes)?;
 /// codec.encode_stable(&None, &mut bytes)?;
 /// codec.encode_for_columns(&None, &mut bytes)?;
-/// assert_eq!(bytes, [0, 0, 0]);
+/// assert_eq!(bytes, [0, 0, 0, 0]);
 /// # Ok::<(), millpond_connector::Error>(())
 /// ```
 pub struct Codec<T> {
@@ -73,6 +74,15 @@ impl<T: Serialize + DeserializeOwned> Codec<T> {
     #[inline]
     pub fn encode(&self, value: &T, out: &mut Vec<u8>) -> Result<()> {
         self.append(value, Purpose::Value, Trial::ToChoose, out)
+    }
+
+    /// Does [`check`](Self::check) and [`encode`](Self::encode), for most types in one step.
+    ///
+    /// # Errors
+    /// Like both.
+    #[inline]
+    pub fn check_and_encode(&self, value: &T, out: &mut Vec<u8>) -> Result<()> {
+        self.append(value, Purpose::Value, Trial::OfOutline, out)
     }
 
     /// Appends a value, and decodes it to see that it comes back.

@@ -2,7 +2,7 @@
 
 use std::fmt;
 
-use serde::de::{self, MapAccess, SeqAccess, Visitor};
+use serde::de::{self, DeserializeSeed, MapAccess, SeqAccess, Visitor};
 use serde::ser::{Error as _, SerializeMap, SerializeSeq, SerializeTuple};
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
@@ -111,7 +111,10 @@ impl<'de> Deserialize<'de> for Datum {
     #[inline]
     fn deserialize<D: Deserializer<'de>>(from: D) -> Result<Self, D::Error> {
         match from.is_human_readable() {
-            true => from.deserialize_any(FromPlain),
+            true => {
+                let mut writer = Writer::with_capacity(256);
+                FromPlain(&mut writer).deserialize(from).map(|()| writer.finish())
+            }
             false => from.deserialize_newtype_struct(TYPE_NAME, FromRaw),
         }
     }
@@ -137,73 +140,92 @@ impl<'de> Visitor<'de> for FromRaw {
     }
 }
 
-struct FromPlain;
+/// Appends a value.
+struct FromPlain<'w>(&'w mut Writer);
 
-fn collection(first: Token<'_>, parts: &[Datum]) -> Datum {
-    let mut writer = Writer::default();
-    writer.token(first);
-    parts.iter().for_each(|part| writer.datum(part));
-    writer.finish()
+impl<'de> DeserializeSeed<'de> for FromPlain<'_> {
+    type Value = ();
+
+    #[inline]
+    fn deserialize<D: Deserializer<'de>>(self, from: D) -> Result<(), D::Error> {
+        from.deserialize_any(self)
+    }
 }
 
-impl<'de> Visitor<'de> for FromPlain {
-    type Value = Datum;
+impl FromPlain<'_> {
+    #[inline]
+    fn token<E>(self, token: Token<'_>) -> Result<(), E> {
+        self.0.token(token);
+        Ok(())
+    }
+}
+
+impl<'de> Visitor<'de> for FromPlain<'_> {
+    type Value = ();
 
     fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         // Not "any value", by which `json` recognizes the buffer of serde.
         f.write_str("a plain value")
     }
 
-    fn visit_unit<E: de::Error>(self) -> Result<Datum, E> {
-        Ok(Datum::default())
+    fn visit_unit<E: de::Error>(self) -> Result<(), E> {
+        self.token(Token::Null)
     }
 
-    fn visit_none<E: de::Error>(self) -> Result<Datum, E> {
-        Ok(Datum::default())
+    fn visit_none<E: de::Error>(self) -> Result<(), E> {
+        self.token(Token::Null)
     }
 
-    fn visit_some<D: Deserializer<'de>>(self, from: D) -> Result<Datum, D::Error> {
+    fn visit_some<D: Deserializer<'de>>(self, from: D) -> Result<(), D::Error> {
         from.deserialize_any(self)
     }
 
-    fn visit_bool<E: de::Error>(self, value: bool) -> Result<Datum, E> {
-        Ok(Token::Bool(value).into())
+    fn visit_bool<E: de::Error>(self, value: bool) -> Result<(), E> {
+        self.token(Token::Bool(value))
     }
 
-    fn visit_i64<E: de::Error>(self, number: i64) -> Result<Datum, E> {
-        Ok(number.into())
+    fn visit_i64<E: de::Error>(self, number: i64) -> Result<(), E> {
+        self.token(Token::Int(number))
     }
 
-    fn visit_u64<E: de::Error>(self, number: u64) -> Result<Datum, E> {
-        let large = |_| collection(Token::Record(LARGE_INT), &[number.to_string().as_str().into()]);
-        Ok(i64::try_from(number).map_or_else(large, Datum::from))
-    }
-
-    fn visit_f64<E: de::Error>(self, number: f64) -> Result<Datum, E> {
-        Ok(number.into())
-    }
-
-    fn visit_str<E: de::Error>(self, text: &str) -> Result<Datum, E> {
-        Ok(text.into())
-    }
-
-    fn visit_bytes<E: de::Error>(self, bytes: &[u8]) -> Result<Datum, E> {
-        Ok(Token::Bytes(bytes).into())
-    }
-
-    fn visit_seq<A: SeqAccess<'de>>(self, mut list: A) -> Result<Datum, A::Error> {
-        let mut parts = Vec::new();
-        while let Some(part) = list.next_element()? {
-            parts.push(part);
+    fn visit_u64<E: de::Error>(self, number: u64) -> Result<(), E> {
+        if let Ok(number) = i64::try_from(number) {
+            return self.token(Token::Int(number));
         }
-        Ok(collection(Token::List(parts.len()), &parts))
+        self.0.token(Token::Record(LARGE_INT));
+        self.token(Token::Text(&number.to_string()))
     }
 
-    fn visit_map<A: MapAccess<'de>>(self, mut map: A) -> Result<Datum, A::Error> {
-        let mut parts = Vec::new();
-        while let Some((key, value)) = map.next_entry()? {
-            parts.extend([key, value]);
+    fn visit_f64<E: de::Error>(self, number: f64) -> Result<(), E> {
+        self.token(Token::Float(number))
+    }
+
+    fn visit_str<E: de::Error>(self, text: &str) -> Result<(), E> {
+        self.token(Token::Text(text))
+    }
+
+    fn visit_bytes<E: de::Error>(self, bytes: &[u8]) -> Result<(), E> {
+        self.token(Token::Bytes(bytes))
+    }
+
+    fn visit_seq<A: SeqAccess<'de>>(self, mut list: A) -> Result<(), A::Error> {
+        let (position, mut count) = (self.0.position(), 0);
+        self.0.token(Token::List(0));
+        while list.next_element_seed(FromPlain(self.0))?.is_some() {
+            count += 1;
         }
-        Ok(collection(Token::Map(parts.len() / 2), &parts))
+        self.0.set_count(position, Token::List(count));
+        Ok(())
+    }
+
+    fn visit_map<A: MapAccess<'de>>(self, mut map: A) -> Result<(), A::Error> {
+        let (position, mut count) = (self.0.position(), 0);
+        self.0.token(Token::Map(0));
+        while map.next_key_seed(FromPlain(self.0))?.is_some() {
+            map.next_value_seed(FromPlain(self.0))?;
+            count += 1;
+        }
+        self.0.set_count(position, Token::Map(count));
+        Ok(())
     }
 }

@@ -146,7 +146,7 @@ pub(super) fn head_as_part(datum: &Datum) -> Head {
 /// ```
 /// use millpond::datum::{Token, Writer};
 ///
-/// let mut writer = Writer::default();
+/// let mut writer = Writer::with_capacity(64);
 /// writer.token(Token::Record("Order\0card\0cents"));
 /// writer.token(Token::Text("a"));
 /// writer.datum(&120.into());
@@ -155,6 +155,7 @@ pub(super) fn head_as_part(datum: &Datum) -> Head {
 ///
 /// let mut reader = order.reader();
 /// assert_eq!(reader.token()?.parts(), 2);
+/// assert_eq!(reader.clone().skip(1)?, b"\x85\x01a");
 /// assert_eq!((reader.datum()?, reader.token()?), ("a".into(), Token::Int(120)));
 /// # Ok::<(), millpond::Error>(())
 /// ```
@@ -162,6 +163,25 @@ pub(super) fn head_as_part(datum: &Datum) -> Head {
 pub struct Writer(Vec<u8>);
 
 impl Writer {
+    /// Returns a writer with room for this many bytes.
+    #[inline]
+    pub fn with_capacity(bytes: usize) -> Self {
+        Writer(Vec::with_capacity(bytes))
+    }
+
+    /// Returns where the next token will be.
+    pub(super) fn position(&self) -> usize {
+        self.0.len()
+    }
+
+    /// Replaces the token of an empty collection at a position, once its parts have been counted.
+    pub(super) fn set_count(&mut self, position: usize, token: Token<'_>) {
+        match *encode(token).0.as_bytes() {
+            [_, count] => self.0[position + 1] = count,
+            ref head => drop(self.0.splice(position..position + 2, head.iter().copied())),
+        }
+    }
+
     /// Appends a token.
     #[inline]
     pub fn token(&mut self, token: Token<'_>) {
@@ -229,15 +249,27 @@ impl<'a> Reader<'a> {
         match self.token()? {
             Token::Text(text) => return Ok(text.into()),
             token => self.skip(token.parts())?,
-        }
+        };
         Ok(Datum::from_bytes(&before[..before.len() - self.rest.len()]))
     }
 
-    pub(super) fn skip(&mut self, mut values: usize) -> Result<()> {
+    /// Moves past this many values, and returns their bytes.
+    ///
+    /// # Errors
+    /// As [`token`](Self::token). A text is not checked.
+    pub fn skip(&mut self, mut values: usize) -> Result<&'a [u8]> {
+        let before = self.rest;
         while values > 0 {
-            values = (values - 1).saturating_add(self.token()?.parts());
+            let parts = match self.rest {
+                [TEXT, length @ ..0x80, rest @ ..] if rest.len() >= usize::from(*length) && !self.is_bare_text => {
+                    self.rest = &rest[usize::from(*length)..];
+                    0
+                }
+                _ => self.token()?.parts(),
+            };
+            values = (values - 1).saturating_add(parts);
         }
-        Ok(())
+        Ok(&before[..before.len() - self.rest.len()])
     }
 
     #[inline]

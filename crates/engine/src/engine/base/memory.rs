@@ -54,7 +54,7 @@ impl Drop for Memory {
 /// and what the allocator cannot return.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Parts {
-    /// Decoded state, changes that are not written yet, and the database's indexes.
+    /// State in memory, changes that are not written yet, and the database's indexes.
     pub(crate) state: u64,
     /// Received records that are not in a computed batch.
     pub(crate) input: u64,

@@ -98,7 +98,7 @@ impl Settings {
             speculation: None,
             state_backend: StateBackend::default(),
             full_disk_wait: None,
-            unsaved_limit: Duration::from_millis(100),
+            unsaved_limit: Duration::from_millis(300),
             replays: false,
         }
     }

@@ -4,7 +4,6 @@ use std::sync::Arc;
 
 use crossbeam_channel::Sender;
 use millpond_connector::error::{Error, ErrorKind, Result};
-use millpond_connector::guard::{self, Place};
 use millpond_connector::time::BatchTime;
 use millpond_state::{Frozen, LocalSnapshotStore, SnapshotInfo, StateStore};
 
@@ -87,13 +86,12 @@ impl CheckpointWriter {
         let Write { batch, full, .. } = write;
         let nothing = || Error::new(ErrorKind::Restart, format!("nothing was saved of batch {batch}"));
         let Saved { frozen, store, manifest, is_prepared } = self.saved.take().ok_or_else(nothing)?;
-        let evict = || guard::call(Place::Evict, || store.evict());
         // A full checkpoint takes long, and a crash before its end would cost this batch too.
         let published = match is_prepared? || !full {
             true => Some(store.checkpoint_changes(frozen, &*self.snapshots, manifest.clone())?),
             false => store.write_behind(frozen).map(|()| None)?,
         };
-        evict()?;
+        store.evict();
         match published.filter(|published| !full || !published.incremental) {
             Some(published) => Ok(published),
             None => Ok(store.checkpoint(batch.as_ms(), &*self.snapshots, manifest)?),

@@ -24,8 +24,8 @@ use millpond_connector::guard::{self, Place};
 use millpond_connector::source::BlockId;
 use millpond_connector::time::BatchTime;
 
-/// Approximate maximum ratio of decoded state to file size, for small and well compressed values.
-const DECODED_TO_STORED: u64 = 16;
+/// Approximate maximum ratio of state in memory to file size, for small and well compressed values.
+const MEMORY_TO_STORED: u64 = 16;
 
 pub(crate) struct ProgramState {
     pub(crate) directory: Directory,
@@ -148,14 +148,14 @@ impl ProgramState {
         }
     }
 
-    /// Returns the size of the decoded state in memory.
+    /// Returns the size of the state in memory.
     pub(crate) fn memory_bytes(&self) -> u64 {
         self.store.as_ref().map_or(0, StateStore::memory_bytes)
     }
 
     /// Returns whether the state certainly fits into `limit_bytes` if all of it changes.
     pub(crate) fn fits_into(&self, limit_bytes: u64) -> bool {
-        let stored = self.stored_bytes.saturating_mul(DECODED_TO_STORED);
+        let stored = self.stored_bytes.saturating_mul(MEMORY_TO_STORED);
         stored.max(self.memory_bytes().saturating_mul(2)) <= limit_bytes
     }
 

@@ -48,7 +48,7 @@ pub struct Progress {
     pub batches: u64,
     /// Recoveries inside the process.
     pub recoveries: u64,
-    /// Bytes of decoded state in memory.
+    /// Bytes of state in memory.
     pub state_bytes: u64,
     /// Duration of the recovery at the start, in ms.
     pub recovery_ms: u64,

@@ -1,7 +1,7 @@
 //! The compute thread of the driver, which computes batches and freezes state.
 
+use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
 use crossbeam_channel::Sender;
@@ -296,19 +296,7 @@ impl BatchRunner {
 
     fn freeze(&self, store: &StateStore, batch: BatchTime) -> Result<Frozen> {
         let threads = self.executor.pool.threads();
-        let panic = Mutex::new(None);
-        let frozen = store.freeze(batch.as_ms(), &|count, work| {
-            on_threads(threads, count, &|part| {
-                if let Err(error) = guard::call(Place::Freeze, || work(part)) {
-                    panic.lock().unwrap_or_else(PoisonError::into_inner).get_or_insert(error);
-                }
-            });
-        });
-        // If a part panicked, the store only reports that it is missing.
-        frozen.map_err(|error| match panic.into_inner().unwrap_or_else(PoisonError::into_inner) {
-            Some(panic) => panic.context(error),
-            None => error.into(),
-        })
+        Ok(store.freeze(batch.as_ms(), &|count, work| on_threads(threads, count, work))?)
     }
 
     fn compute_missed(&self, times: BatchTimes, may_skip: bool, empty: &[Input], outputs: &BatchOutputs) -> Result<()> {

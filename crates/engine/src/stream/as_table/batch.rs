@@ -7,7 +7,7 @@ use std::sync::atomic::AtomicBool;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use hashbrown::HashTable;
-use millpond_state::{KeyBytes, Operator, PartitionGuard, Slot, hash};
+use millpond_state::{KeyBytes, Operator, Partition, Slot, hash};
 use serde::{Deserialize, Serialize};
 
 use super::edits::Stamped;
@@ -119,7 +119,7 @@ impl<R: Value> Edited<R> {
     }
 
     /// Returns the row of a loaded slot after the edits.
-    pub(super) fn newest<'a>(&'a self, state: &'a PartitionGuard<Stored<R>>, slot: Slot) -> Option<&'a Stored<R>> {
+    pub(super) fn newest<'a>(&'a self, state: &'a Partition<Stored<R>>, slot: Slot) -> Option<&'a Stored<R>> {
         self.find(state.key(slot)).map_or_else(|| state.get(slot), |at| self.rows[at].1.as_ref())
     }
 
@@ -134,7 +134,7 @@ impl<R: Value> Edited<R> {
     }
 
     /// Loads the stored versions of the rows, and returns their slots in order.
-    pub(super) fn look_up(&self, state: &mut PartitionGuard<Stored<R>>) -> Result<Vec<Slot>> {
+    pub(super) fn look_up(&self, state: &mut Partition<Stored<R>>) -> Result<Vec<Slot>> {
         look_up_encoded(state, self.rows.iter().map(|(key, _)| key.as_bytes()))
     }
 }
@@ -153,7 +153,7 @@ pub(super) struct TableBatch<K, R> {
 
 impl<K, R: Value> TableBatch<K, R> {
     /// Locks the edits of a partition, and its state before the batch.
-    pub(super) fn lock(&self, partition: usize) -> (MutexGuard<'_, Edited<R>>, PartitionGuard<Stored<R>>) {
+    pub(super) fn lock(&self, partition: usize) -> (MutexGuard<'_, Edited<R>>, Partition<Stored<R>>) {
         (self.edited[partition].lock().unwrap_or_else(PoisonError::into_inner), self.state.partition(partition))
     }
 

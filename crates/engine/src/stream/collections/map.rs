@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use millpond_connector::codec::KeyCodec;
 use millpond_connector::error::Result;
-use millpond_state::{PartitionGuard, Slot, StateStore, hash};
+use millpond_state::{Partition, Slot, StateStore, hash};
 use serde::Serialize;
 
 use super::{Collection, Entry, FOR_EVER, Lock, Stored, detached_tree, until};
@@ -18,7 +18,7 @@ use crate::stream::{AnyOperator, Graph};
 pub struct Map<E: Value, V: Value = ()> {
     pages: Pages<Entry<u64, E>>,
     /// By the encoded key of the owner and the key of the entry: its number and its value.
-    rows: PartitionGuard<Entry<u64, V>>,
+    rows: Partition<Entry<u64, V>>,
     encoded: Vec<u8>,
 }
 

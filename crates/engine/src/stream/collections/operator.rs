@@ -5,7 +5,7 @@ use std::sync::{Arc, OnceLock};
 use millpond_connector::cluster::SHARDS;
 use millpond_connector::error::Result;
 use millpond_connector::time::BatchTime;
-use millpond_state::{KeyBytes, Measure, Operator, PartitionGuard, Slot, hash};
+use millpond_state::{KeyBytes, Measure, Operator, Partition, Slot, hash};
 
 use super::{Collection, CollectionSize, Lock};
 use crate::exec::blame::for_key;
@@ -158,7 +158,7 @@ struct Work<C> {
 }
 
 impl<C: Collection> Work<C> {
-    fn expire(&mut self, state: &mut PartitionGuard<CollectionSize>, bucket: u64, keys: &[u8]) -> Result<()> {
+    fn expire(&mut self, state: &mut Partition<CollectionSize>, bucket: u64, keys: &[u8]) -> Result<()> {
         let until_ms = (bucket + 1).saturating_mul(self.bucket_ms) - 1;
         for_each_due(state, keys, |state, key, slot| {
             if state.get_mut(slot).as_mut().is_some_and(|size| size.entered.take_until(until_ms)) {
@@ -171,7 +171,7 @@ impl<C: Collection> Work<C> {
     }
 
     /// Stores the size of the selected collection, and schedules its expiry.
-    fn note(&mut self, state: &mut PartitionGuard<CollectionSize>, slot: Slot) {
+    fn note(&mut self, state: &mut Partition<CollectionSize>, slot: Slot) {
         let pages = self.collection.pages();
         let (entries, deadline_ms) = (pages.len() as u64, pages.deadline_ms().max(self.now_ms));
         state.note(Measure::Entries, &KeyBytes::new(pages.owner()), entries);

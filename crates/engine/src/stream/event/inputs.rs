@@ -5,7 +5,7 @@ use std::sync::Arc;
 use millpond_connector::Legacy;
 use millpond_connector::error::Result;
 use millpond_connector::incidents::{Incident, Incidents};
-use millpond_state::{Operator, PartitionGuard};
+use millpond_state::{Operator, Partition};
 
 use super::mark::Mark;
 use super::reading::{Reading, Report};
@@ -263,7 +263,7 @@ struct Standing {
     is_idle: bool,
 }
 
-struct Staged<V: Value>(PartitionGuard<V>);
+struct Staged<V: Value>(Partition<V>);
 
 impl<V: Value> Effect for Staged<V> {
     fn keep(mut self: Box<Self>) -> Result<()> {

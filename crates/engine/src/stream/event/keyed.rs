@@ -9,7 +9,7 @@ use std::sync::{Arc, OnceLock};
 use millpond_connector::codec;
 use millpond_connector::error::Result;
 use millpond_connector::source::chunk_len;
-use millpond_state::{KeyBytes, Measure, PartitionGuard, Slot};
+use millpond_state::{KeyBytes, Measure, Partition, Slot};
 use serde::{Deserialize, Serialize};
 
 use super::agenda::Agenda;
@@ -93,7 +93,7 @@ impl<K: Key, V: Send + 'static, R: Rules<V>> EventRdd<K, V, R> {
     /// Adds the records to the states of their keys. Returns the late ones.
     fn add(
         &self,
-        state: &mut PartitionGuard<OfKey<R::State>>,
+        state: &mut Partition<OfKey<R::State>>,
         buckets: Vec<Bucket<Keyed<K, (u64, V)>>>,
         (passed_ms, span): (u64, &Span),
         call: &mut CallOf<R, V>,
@@ -144,7 +144,7 @@ impl<K: Key, V: Send + 'static, R: Rules<V>> EventRdd<K, V, R> {
     /// Returns whether a late record repeats another one. One that `split_late` takes is remembered like any other.
     fn repeats(
         &self,
-        state: &mut PartitionGuard<OfKey<R::State>>,
+        state: &mut Partition<OfKey<R::State>>,
         slot: Slot,
         time_ms: u64,
         call: &mut CallOf<R, V>,
@@ -176,7 +176,7 @@ impl<K: Key, V: Send + 'static, R: Rules<V>> EventRdd<K, V, R> {
     }
 
     /// Takes the keys out of the buckets in which some are due, and enters them again.
-    fn take_due(&self, state: &mut PartitionGuard<OfKey<R::State>>, pass: &mut Pass) -> Result<()> {
+    fn take_due(&self, state: &mut Partition<OfKey<R::State>>, pass: &mut Pass) -> Result<()> {
         for bucket in pass.agenda.take_buckets() {
             let encoded = pass.take_keys(bucket, &self.event.inputs.legacy)?;
             let last_ms = Agenda::last_ms(bucket);
@@ -204,7 +204,7 @@ impl<K: Key, V: Send + 'static, R: Rules<V>> EventRdd<K, V, R> {
     /// Completes the keys that are due, in the order of their times.
     fn complete(
         &self,
-        state: &mut PartitionGuard<OfKey<R::State>>,
+        state: &mut Partition<OfKey<R::State>>,
         span: &Span,
         call: &mut CallOf<R, V>,
         agenda: &mut Agenda,
@@ -289,7 +289,7 @@ fn lock<T: Item>(table: &OnceLock<Arc<PageTable<T>>>, partition: usize, task: &T
 }
 
 #[inline]
-fn note_size<S: Value>(state: &mut PartitionGuard<S>, slot: Slot, entries: Option<u64>) {
+fn note_size<S: Value>(state: &mut Partition<S>, slot: Slot, entries: Option<u64>) {
     if let Some(entries) = entries {
         let key = KeyBytes::new(state.key(slot));
         state.note(Measure::Entries, &key, entries);
@@ -298,7 +298,7 @@ fn note_size<S: Value>(state: &mut PartitionGuard<S>, slot: Slot, entries: Optio
 
 /// Staged changes of a partition, which are kept if the task succeeds.
 struct Staged<S: Value> {
-    state: PartitionGuard<S>,
+    state: Partition<S>,
     pass: Pass,
     once: ComputeOnce,
 }

@@ -3,6 +3,9 @@
 //! Windows begin at multiples of their slide. A pane is the longest stretch of time that every window has whole or not at all, so
 //! each value is kept once, however many windows it belongs to.
 
+use std::marker::PhantomData;
+
+use serde::de::{SeqAccess, Visitor};
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 use smallvec::SmallVec;
 
@@ -84,7 +87,25 @@ fn as_list<T: Serialize, S: Serializer>(few: &Few<T>, to: S) -> Result<S::Ok, S:
 }
 
 fn from_list<'de, T: Deserialize<'de>, D: Deserializer<'de>>(from: D) -> Result<Few<T>, D::Error> {
-    Vec::deserialize(from).map(Few::from_vec)
+    struct Items<T>(PhantomData<T>);
+
+    impl<'de, T: Deserialize<'de>> Visitor<'de> for Items<T> {
+        type Value = Few<T>;
+
+        fn expecting(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+            f.write_str("a sequence")
+        }
+
+        fn visit_seq<A: SeqAccess<'de>>(self, mut items: A) -> Result<Few<T>, A::Error> {
+            let mut few = Few::new();
+            while let Some(item) = items.next_element()? {
+                few.push(item);
+            }
+            Ok(few)
+        }
+    }
+
+    from.deserialize_seq(Items(PhantomData))
 }
 
 impl<A> Default for Panes<A> {

@@ -7,7 +7,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use millpond_connector::error::Result;
 use millpond_connector::incidents::{Incident, Incidents};
 use millpond_connector::{Legacy, controls};
-use millpond_state::{Operator, PartitionGuard, Slot};
+use millpond_state::{Operator, Partition, Slot};
 
 use super::agenda::Agenda;
 use super::floors::{Floors, Span};
@@ -47,7 +47,7 @@ pub(super) struct EventBatch {
 pub(super) struct Pass {
     partition: usize,
     ends: Times,
-    rows: PartitionGuard<Noted>,
+    rows: Partition<Noted>,
     row: Slot,
     /// The agenda has its waiting buckets until the pass is finished.
     noted: Noted,

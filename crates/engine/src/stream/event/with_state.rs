@@ -216,11 +216,11 @@ where
             if !call.due.admits(if record.is_some() { "a record" } else { "a timer" }, encoded, at_ms, &shown) {
                 continue;
             }
-            let (is_record, mut state) = (record.is_some(), State::owning(of_key.state.take()));
+            let (is_record, mut state) = (record.is_some(), State::lent(of_key.state.take()));
             state.timer_ms = (!is_record).then_some(at_ms);
             let made = for_key(&key, || (self.f)(at_ms, &key, record, &mut state));
             let State { change, timer_changes, .. } = state;
-            if let Change::Updated(state) = change {
+            if let Change::Lent(state) | Change::Updated(state) = change {
                 of_key.state = Some(state);
             }
             // A timer that sets itself again would otherwise run for ever.

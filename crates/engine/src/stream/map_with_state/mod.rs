@@ -17,13 +17,13 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use millpond_state::{PartitionGuard, Slot};
+use millpond_state::{Partition, Slot};
 
 use super::DStream;
 use super::outside::Due;
-use super::state::{Held, KeyedBatch, KeyedState, StagedState};
+use super::state::{Held, KeyedBatch, KeyedState, StagedState, look_up};
 use crate::exec::{Task, Watch};
-use crate::rdd::{Compute, Feed, Key, Out, Value};
+use crate::rdd::{Bucket, Compute, Feed, Key, Keyed, Out, Value};
 use millpond_connector::error::{Error, ErrorKind, Result};
 use millpond_connector::source::{chunk, chunk_len};
 use millpond_connector::time::BatchTime;
@@ -56,15 +56,15 @@ impl<'g, K: Key, V: Send + 'static> DStream<'g, (K, V)> {
         name: &str,
         f: impl Fn(BatchTime, &K, Option<V>, &mut State<'_, S>) -> Option<U> + Send + Sync + 'static,
     ) -> DStream<'g, U> {
-        self.map_with_state_ahead(name, None, f)
+        self.map_with_state_in(name, None, f)
     }
 
-    /// Like `map_with_state`. Each attempt of a partition first shows the keys of all its records to `ahead`.
+    /// Like `map_with_state`. The function may be in another language.
     #[doc(hidden)]
-    pub fn map_with_state_ahead<S: Value, U: Send + 'static>(
+    pub fn map_with_state_in<S: Value, U: Send + 'static>(
         self,
         name: &str,
-        ahead: Option<Ahead<K>>,
+        interpreter: Option<Arc<dyn Interpreter<K>>>,
         f: impl Fn(BatchTime, &K, Option<V>, &mut State<'_, S>) -> Option<U> + Send + Sync + 'static,
     ) -> DStream<'g, U> {
         let (f, slide_ms) = (Arc::new(f), self.slide_ms);
@@ -73,7 +73,7 @@ impl<'g, K: Key, V: Send + 'static> DStream<'g, (K, V)> {
                 batch,
                 slide_ms,
                 timers_ms: None,
-                ahead: ahead.clone(),
+                interpreter: interpreter.clone(),
                 f: f.clone(),
                 output: PhantomData,
             })
@@ -83,7 +83,14 @@ impl<'g, K: Key, V: Send + 'static> DStream<'g, (K, V)> {
 
 const KIND: &str = "map_with_state";
 
-type Ahead<K> = Arc<dyn Fn(&[&K]) + Send + Sync>;
+/// Runs the function of a `map_with_state` that is written in another language.
+#[doc(hidden)]
+pub trait Interpreter<K>: Send + Sync {
+    /// Gets the keys of all records of a partition, at the beginning of each attempt.
+    fn expect(&self, keys: &mut dyn Iterator<Item = &K>);
+    /// Keeps the interpreter's lock during the calls for many records. They wait for nothing else.
+    fn hold(&self, calls: &mut dyn FnMut() -> Result<()>) -> Result<()>;
+}
 
 /// Maximum timeout in ms; a longer one never expires.
 const LONGEST_TIMEOUT_MS: u64 = 1 << 53;
@@ -191,7 +198,7 @@ struct MapWithStateRdd<K, V, S: Value, U, F> {
     /// The time up to which timers fire, if it is not that of the batch.
     timers_ms: Option<u64>,
     f: Arc<F>,
-    ahead: Option<Ahead<K>>,
+    interpreter: Option<Arc<dyn Interpreter<K>>>,
     output: PhantomData<fn() -> U>,
 }
 
@@ -219,16 +226,9 @@ where
         {
             return Ok(());
         }
-        if let Some(ahead) = &self.ahead {
-            let mut keys = Vec::new();
-            for bucket in &buckets {
-                for piece in bucket.pieces() {
-                    for record in piece {
-                        keys.push(&record.key);
-                    }
-                }
-            }
-            ahead(&keys);
+        if let Some(interpreter) = &self.interpreter {
+            let pieces = buckets.iter().flat_map(Bucket::pieces);
+            interpreter.expect(&mut pieces.flat_map(|piece| piece.iter().map(|record| &record.key)));
         }
         let mut output = Output::new(out, task, &self.batch.label);
         if self.timers_ms.is_none() {
@@ -260,7 +260,40 @@ where
     }
 }
 
-impl<K, V, S: Value, U, F> MapWithStateRdd<K, V, S, U, F> {
+impl<K: Key, V, S: Value, U, F> MapWithStateRdd<K, V, S, U, F> {
+    /// Passes each record to `call` with the slot of its key, in order, and puts out the results.
+    #[inline]
+    fn call_each<T: Value>(
+        &self,
+        state: &mut Partition<T>,
+        buckets: Vec<Bucket<Keyed<K, V>>>,
+        output: &mut Output<'_, '_, U>,
+        mut call: impl FnMut(&mut Partition<T>, Slot, &K, V) -> Result<Option<U>>,
+    ) -> Result<()> {
+        let slots = look_up(state, &buckets)?;
+        let (mut records, mut position) = (Bucket::all_pieces(buckets).into_iter().flatten(), 0);
+        while position < slots.len() {
+            let mut calls = || {
+                for Keyed { key, value, .. } in records.by_ref().take(chunk_len::<U>()) {
+                    state.prefetch_after(&slots, position);
+                    output.made.extend(call(state, slots[position], &key, value)?);
+                    position += 1;
+                    output.watch.go_on()?;
+                    if output.is_full() {
+                        break;
+                    }
+                }
+                Ok(())
+            };
+            match &self.interpreter {
+                Some(interpreter) => interpreter.hold(&mut calls)?,
+                None => calls()?,
+            }
+            output.add(None)?;
+        }
+        Ok(())
+    }
+
     /// Returns the time up to which deadlines have passed, if the plan has one.
     fn passed_ms(&self) -> Option<u64> {
         deadlines::passed_ms(&self.batch.due.outside, &self.batch.label, &self.batch.env)
@@ -286,7 +319,12 @@ impl<'a, 'b, U> Output<'a, 'b, U> {
     pub(super) fn add(&mut self, made: Option<U>) -> Result<()> {
         self.watch.go_on()?;
         self.made.extend(made);
-        if self.made.len() >= chunk_len::<U>() { self.pass_on() } else { Ok(()) }
+        if self.is_full() { self.pass_on() } else { Ok(()) }
+    }
+
+    #[inline]
+    fn is_full(&self) -> bool {
+        self.made.len() >= chunk_len::<U>()
     }
 
     #[cold]
@@ -318,17 +356,12 @@ pub(super) fn check_timers(changes: &[TimerChange], label: &str) -> Result<()> {
 }
 
 /// Stores what a call has changed.
-fn store<S: Value>(state: &mut PartitionGuard<S>, slot: Slot, change: Change<S>) -> Result<()> {
+fn store<S: Value>(state: &mut Partition<S>, slot: Slot, change: Change<S>) -> Result<()> {
     match change {
         Change::None => {}
-        Change::Updated(updated) => {
-            state.put(slot, Some(updated));
-        }
-        Change::Removed => {
-            if state.get(slot).is_some() {
-                state.put(slot, None);
-            }
-        }
+        Change::Lent(lent) => state.give_back(slot, Some(lent)),
+        Change::Updated(updated) => state.put(slot, Some(updated)),
+        Change::Removed => state.put(slot, None),
         Change::Refused(call) => return Err(refused(call)),
     }
     Ok(())

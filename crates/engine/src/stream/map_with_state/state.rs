@@ -1,15 +1,13 @@
 //! [`State`]: what a call of the function sees of its key, and what it changes.
 
-use millpond_state::{Partition, Slot};
-
-use crate::rdd::Value;
 #[cfg(doc)]
 use crate::stream::DStream;
 
 /// The state of one key during a call of the `map_with_state` function.
 #[derive(Debug)]
 pub struct State<'a, S> {
-    pub(super) stored: Option<&'a S>,
+    /// The state that is timing out.
+    stored: Option<&'a S>,
     pub(in crate::stream) change: Change<S>,
     pub(super) is_timing_out: bool,
     /// The timer that this call is for.
@@ -27,6 +25,8 @@ pub(in crate::stream) enum TimerChange {
 #[derive(Debug)]
 pub(in crate::stream) enum Change<S> {
     None,
+    /// The partition has lent this state, and must get it back.
+    Lent(S),
     Updated(S),
     Removed,
     /// `update` or `remove` was called while timing out; holds the method's name.
@@ -34,16 +34,13 @@ pub(in crate::stream) enum Change<S> {
 }
 
 impl<'a, S> State<'a, S> {
-    pub(in crate::stream) fn of(stored: Option<&'a S>) -> Self {
-        State { stored, change: Change::None, is_timing_out: false, timer_ms: None, timer_changes: Vec::new() }
-    }
-
-    pub(in crate::stream) fn owning(state: Option<S>) -> Self {
-        State { change: state.map_or(Change::None, Change::Updated), ..State::of(None) }
+    pub(in crate::stream) fn lent(state: Option<S>) -> Self {
+        let change = state.map_or(Change::None, Change::Lent);
+        State { stored: None, change, is_timing_out: false, timer_ms: None, timer_changes: Vec::new() }
     }
 
     pub(super) fn timing_out(stored: &'a S) -> Self {
-        State { is_timing_out: true, ..State::of(Some(stored)) }
+        State { stored: Some(stored), is_timing_out: true, ..State::lent(None) }
     }
 
     /// Returns whether the key has state.
@@ -79,14 +76,14 @@ impl<'a, S> State<'a, S> {
     pub fn get(&self) -> Option<&S> {
         match &self.change {
             Change::None | Change::Refused(_) => self.stored,
-            Change::Updated(state) => Some(state),
+            Change::Lent(state) | Change::Updated(state) => Some(state),
             Change::Removed => None,
         }
     }
 
     /// Returns the key's state for a change in place. Calling this while the key is timing out fails the batch.
     ///
-    /// Each batch that changes a state copies and stores all of it. Keep many values in a
+    /// Each batch that changes a state stores all of it. Keep many values in a
     /// [collection](DStream::map_with_collection) instead.
     ///
     /// ```
@@ -98,15 +95,12 @@ impl<'a, S> State<'a, S> {
     /// }
     /// # }
     /// ```
-    pub fn get_mut(&mut self) -> Option<&mut S>
-    where
-        S: Clone,
-    {
-        if self.is_timing_out {
-            self.change = Change::Refused("get_mut");
-        } else if let (Change::None, Some(stored)) = (&self.change, self.stored) {
-            self.change = Change::Updated(stored.clone());
-        }
+    pub fn get_mut(&mut self) -> Option<&mut S> {
+        self.change = match std::mem::replace(&mut self.change, Change::None) {
+            _ if self.is_timing_out => Change::Refused("get_mut"),
+            Change::Lent(state) => Change::Updated(state),
+            other => other,
+        };
         if let Change::Updated(state) = &mut self.change { Some(state) } else { None }
     }
 
@@ -242,13 +236,5 @@ impl<'a, S> State<'a, S> {
     /// ```
     pub fn timer_ms(&self) -> Option<u64> {
         self.timer_ms
-    }
-}
-
-impl<'a, S: Value> State<'a, S> {
-    /// Takes the state of a key if the task has changed it already, so that `get_mut` copies it once per batch.
-    #[inline]
-    pub(super) fn at(states: &'a mut Partition<S>, slot: Slot) -> Self {
-        if states.is_changed(slot) { State::owning(states.take(slot)) } else { State::of(states.get(slot)) }
     }
 }

@@ -5,11 +5,11 @@ use std::collections::HashSet;
 use crate::exec::blame::for_key;
 use crate::stream::outside::json;
 use millpond_connector::codec;
-use millpond_state::{PartitionGuard, Slot};
+use millpond_state::{Partition, Slot};
 
 use super::{Change, MapWithStateRdd, Output, State, refused, without_timers};
 use crate::rdd::{Bucket, Key, Keyed, Value};
-use crate::stream::state::{Entries, Gathered, Resumed, RunHeader, Timed, Times, for_each_due, look_up};
+use crate::stream::state::{Entries, Gathered, Resumed, RunHeader, Timed, Times, for_each_due};
 use millpond_connector::error::{Error, ErrorKind, Result};
 use millpond_connector::time::BatchTime;
 
@@ -51,12 +51,12 @@ where
 {
     pub(super) fn map_timed(
         &self,
-        mut state: PartitionGuard<Timed<S>>,
+        mut state: Partition<Timed<S>>,
         timeout_ms: u64,
         partition: usize,
         buckets: Vec<Bucket<Keyed<K, V>>>,
         output: &mut Output<'_, '_, U>,
-    ) -> Result<(PartitionGuard<Timed<S>>, Option<Times>)> {
+    ) -> Result<(Partition<Timed<S>>, Option<Times>)> {
         let now_ms = self.batch.env.batch.as_ms();
         let (mut times, began) = self.batch.opened.times(partition, &self.batch.env)?.ok_or_else(|| {
             Error::new(ErrorKind::Restart, format!("the times of `{}` are not open", self.batch.label))
@@ -107,34 +107,29 @@ where
     /// Calls the function for all records. Collects keys that need an entry in `new`.
     fn call(
         &self,
-        state: &mut PartitionGuard<Timed<S>>,
+        state: &mut Partition<Timed<S>>,
         clock: &Clock,
         buckets: Vec<Bucket<Keyed<K, V>>>,
         new: &mut Vec<Slot>,
         output: &mut Output<'_, '_, U>,
     ) -> Result<()> {
-        let slots = look_up(state, &buckets)?;
         let now_ms = clock.now_ms;
         let bucket_now = clock.bucket(now_ms);
         let mut removed = false;
-        for (Keyed { key, value, .. }, slot) in Bucket::all_pieces(buckets).into_iter().flatten().zip(slots) {
-            let entered = state.get(slot).map(|timed| (timed.updated_ms, timed.bucket));
-            let mut of_key = match state.is_changed(slot) {
-                true => State::owning(state.take(slot).map(|timed| timed.state)),
-                false => State::of(state.get(slot).map(|timed| &timed.state)),
-            };
-            let made = for_key(&key, || (self.f)(self.batch.env.batch, &key, Some(value), &mut of_key));
+        self.call_each(state, buckets, output, |state, slot, key, value| {
+            let timed = state.lend(slot);
+            let entered = timed.as_ref().map(|timed| (timed.updated_ms, timed.bucket));
+            let mut of_key = State::lent(timed.map(|timed| timed.state));
+            let made = for_key(key, || (self.f)(self.batch.env.batch, key, Some(value), &mut of_key));
             if !of_key.timer_changes.is_empty() {
                 return Err(without_timers(&self.batch.label));
             }
             match (of_key.change, entered) {
-                (Change::None, Some((updated_ms, _))) if updated_ms != now_ms => {
-                    if let Some(timed) = state.get_mut(slot) {
-                        timed.updated_ms = now_ms;
-                    }
+                (Change::Lent(lent), Some((updated_ms, bucket))) if updated_ms == now_ms => {
+                    state.give_back(slot, Some(Timed { state: lent, updated_ms, bucket }));
                 }
-                (Change::None | Change::Removed, None) | (Change::None, _) => {}
-                (Change::Updated(updated), entered) => {
+                (Change::None, _) | (Change::Removed, None) => {}
+                (Change::Lent(updated) | Change::Updated(updated), entered) => {
                     if entered.is_none() {
                         new.push(slot);
                     }
@@ -147,8 +142,8 @@ where
                 }
                 (Change::Refused(call), _) => return Err(refused(call)),
             }
-            output.add(made)?;
-        }
+            Ok(made)
+        })?;
         if removed {
             // A key that was removed and created again needs only one entry.
             let mut seen = HashSet::new();
@@ -160,7 +155,7 @@ where
     /// Processes the keys of a due bucket: each has timed out, or was used since and gets a new entry.
     fn expire(
         &self,
-        state: &mut PartitionGuard<Timed<S>>,
+        state: &mut Partition<Timed<S>>,
         clock: &Clock,
         bucket: u64,
         due: &[u8],
@@ -187,7 +182,7 @@ where
     /// Enters every key again and times out those whose new deadline has passed.
     fn enter_all(
         &self,
-        state: &mut PartitionGuard<Timed<S>>,
+        state: &mut Partition<Timed<S>>,
         clock: &Clock,
         entries: &mut Entries,
         mut gathered: Option<&mut Gathered<K, S>>,

@@ -10,14 +10,14 @@ use crate::exec::blame::for_key;
 use crate::stream::outside::json;
 use millpond_connector::codec;
 use millpond_connector::error::{Error, ErrorKind, Result};
-use millpond_state::{Operator, PartitionGuard, Slot, hash};
+use millpond_state::{Operator, Partition, Slot, hash};
 use smallvec::SmallVec;
 
 use super::{Change, KIND, MapWithStateRdd, Output, State, TimerChange, check_timers, store};
 use crate::rdd::{Bucket, Key, Keyed, Value};
 use crate::stream::state::{
     DUE_KEYS, Entered, Entries, KeyedState, Overflow, Resumed, RunHeader, Timeline, TimerRow, Times, for_each_due,
-    look_up, look_up_encoded,
+    look_up_encoded,
 };
 use crate::stream::{BatchRun, DStream};
 use millpond_connector::time::BatchTime;
@@ -38,7 +38,7 @@ impl<'g, K: Key, V: Send + 'static> DStream<'g, (K, V)> {
         let f = Arc::new(f);
         let stream = self.keyed_operator(name, KIND, KeyedState::add_timed, move |batch, run| {
             Ok(MapWithStateRdd {
-                ahead: None,
+                interpreter: None,
                 batch,
                 slide_ms: step_ms,
                 timers_ms: Some(clock(run)?),
@@ -58,7 +58,7 @@ type Encoded = SmallVec<[u8; 16]>;
 
 /// The timers of a partition during a batch.
 struct Timers {
-    rows: PartitionGuard<TimerRow>,
+    rows: Partition<TimerRow>,
     pages: Overflow<u64>,
     /// Timers to fire, by time and key. Each has the end of the last bucket from which its key was taken, or 0. A row changes only when
     /// its timer fires, so it need not stay in memory until then.
@@ -154,7 +154,7 @@ impl Timers {
     }
 
     /// Gives every changed key an entry for its next timer, and removes keys without timers and entry.
-    fn enter(mut self) -> Result<(PartitionGuard<TimerRow>, Entries)> {
+    fn enter(mut self) -> Result<(Partition<TimerRow>, Entries)> {
         let touched = std::mem::take(&mut self.touched);
         let slots = look_up_encoded(&mut self.rows, touched.iter().map(Encoded::as_slice))?;
         let mut entries = Entries::default();
@@ -194,12 +194,12 @@ where
 {
     pub(super) fn map_with_timers(
         &self,
-        mut state: PartitionGuard<S>,
+        mut state: Partition<S>,
         timers: &Operator<TimerRow>,
         partition: usize,
         buckets: Vec<Bucket<Keyed<K, V>>>,
         output: &mut Output<'_, '_, U>,
-    ) -> Result<(PartitionGuard<S>, Times, PartitionGuard<TimerRow>)> {
+    ) -> Result<(Partition<S>, Times, Partition<TimerRow>)> {
         let (mut times, began) = self.batch.opened.times(partition, &self.batch.env)?.ok_or_else(|| {
             Error::new(ErrorKind::Restart, format!("the timers of `{}` are not open", self.batch.label))
         })?;
@@ -251,7 +251,7 @@ where
     /// and the later ones follow.
     fn fire(
         &self,
-        state: &mut PartitionGuard<S>,
+        state: &mut Partition<S>,
         timers: &mut Timers,
         follows: bool,
         output: &mut Output<'_, '_, U>,
@@ -281,7 +281,8 @@ where
             let slot = state.recall(|state| state.slot(hash::key_hash(&encoded), &encoded));
             state.load_misses()?;
             let key: K = codec::decode(&encoded)?;
-            let mut of_key = State { timer_ms: Some(at_ms), ..State::at(state, slot) };
+            let mut of_key = State::lent(state.lend(slot));
+            of_key.timer_ms = Some(at_ms);
             let is_admitted = output.due.admits("a timer", &encoded, at_ms, &|| json(&of_key.get()));
             let made = is_admitted
                 .then(|| for_key(&key, || (self.f)(self.batch.env.batch, &key, None, &mut of_key)))
@@ -300,25 +301,24 @@ where
     /// Calls the function for all records.
     fn call_with_timers(
         &self,
-        state: &mut PartitionGuard<S>,
+        state: &mut Partition<S>,
         timers: &mut Timers,
         buckets: Vec<Bucket<Keyed<K, V>>>,
         output: &mut Output<'_, '_, U>,
     ) -> Result<()> {
-        let slots = look_up(state, &buckets)?;
         // Few calls change timers. Their rows are read together.
         let mut changed = Vec::new();
-        for (Keyed { key, value, .. }, slot) in Bucket::all_pieces(buckets).into_iter().flatten().zip(slots) {
+        self.call_each(state, buckets, output, |state, slot, key, value| {
             let had_state = state.get(slot).is_some();
-            let mut of_key = State::at(state, slot);
-            let made = for_key(&key, || (self.f)(self.batch.env.batch, &key, Some(value), &mut of_key));
+            let mut of_key = State::lent(state.lend(slot));
+            let made = for_key(key, || (self.f)(self.batch.env.batch, key, Some(value), &mut of_key));
             let State { change, timer_changes, .. } = of_key;
             let is_removed = self.change(state, slot, change, &timer_changes)?;
             if !timer_changes.is_empty() || (is_removed && had_state) {
                 changed.push((Encoded::from(state.key(slot)), timer_changes, is_removed));
             }
-            output.add(made)?;
-        }
+            Ok(made)
+        })?;
         let rows = look_up_encoded(&mut timers.rows, changed.iter().map(|(key, ..)| key.as_slice()))?;
         for ((_, changes, is_removed), row) in changed.iter().zip(rows) {
             if !changes.is_empty() || timers.rows.get(row).is_some() {
@@ -329,13 +329,7 @@ where
     }
 
     /// Stores what a call has changed. Returns whether the key has no state now.
-    fn change(
-        &self,
-        state: &mut PartitionGuard<S>,
-        slot: Slot,
-        change: Change<S>,
-        timers: &[TimerChange],
-    ) -> Result<bool> {
+    fn change(&self, state: &mut Partition<S>, slot: Slot, change: Change<S>, timers: &[TimerChange]) -> Result<bool> {
         store(state, slot, change)?;
         let is_removed = state.get(slot).is_none();
         if is_removed {

@@ -10,7 +10,7 @@ use millpond_connector::error::{BoxError, Error, Result};
 use millpond_connector::remedy::COMMAND;
 
 use millpond_connector::time::BatchTime;
-use millpond_state::{PartitionGuard, hash};
+use millpond_state::{Partition, hash};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use xxhash_rust::xxh3::xxh3_128;
@@ -319,7 +319,7 @@ pub(super) fn read_entries(section: &[u8]) -> Result<(&str, Vec<Entry<'_>>)> {
 }
 
 fn open_of<'s, R: Value>(
-    state: &'s mut [PartitionGuard<Open<R>>],
+    state: &'s mut [Partition<Open<R>>],
     env: &RddEnv,
     key: &[u8],
 ) -> Result<&'s mut Option<Open<R>>> {

@@ -8,7 +8,7 @@ use std::collections::BTreeMap;
 use std::marker::PhantomData;
 use std::sync::{Mutex, OnceLock, PoisonError};
 
-use millpond_state::{PartitionGuard, Slot};
+use millpond_state::{Partition, Slot};
 use serde::Serialize;
 use serde_json::Value as Json;
 
@@ -120,7 +120,7 @@ impl<K: Key, S: Value> Initial<K, S> {
     /// Stores the initial states of a partition, each converted by `make`, and returns their slots.
     pub(crate) fn put<V: Value>(
         &self,
-        state: &mut PartitionGuard<V>,
+        state: &mut Partition<V>,
         partition: usize,
         env: &RddEnv,
         make: impl Fn(S) -> V,

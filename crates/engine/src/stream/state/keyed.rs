@@ -7,7 +7,7 @@ use std::sync::{Arc, OnceLock, PoisonError, RwLock};
 
 use super::PageTable;
 use super::migrations::ToRow;
-use millpond_state::{AnySpec, Operator, PartitionGuard, StateStore, Untyped, ValueType};
+use millpond_state::{AnySpec, Operator, Partition, StateStore, Untyped, ValueType};
 use serde::{Deserialize, Serialize};
 
 use super::initial::{GivenStates, Initial};
@@ -179,7 +179,7 @@ impl<K: Key, S: Value> KeyedState<K, S> {
     pub(crate) fn begin(
         &self,
         opened: &Opened,
-        state: &mut PartitionGuard<S>,
+        state: &mut Partition<S>,
         partition: usize,
         env: &RddEnv,
     ) -> Result<Option<Times>> {

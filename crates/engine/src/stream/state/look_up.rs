@@ -1,13 +1,13 @@
 //! Finds the states of many keys at once.
 
-use millpond_state::{KeyBlock, Partition, PartitionGuard, Slot, hash, prefetch_heap, prefetch_key};
+use millpond_state::{KeyBlock, Partition, Slot, hash, prefetch_heap, prefetch_key};
 
 use crate::rdd::{Bucket, Key, Keyed, Value};
 use millpond_connector::error::Result;
 
 /// Returns the slots of the records' keys, in order, with their states loaded. State on disk is read in one sorted pass.
 pub(crate) fn look_up<K: Key, V, S: Value>(
-    state: &mut PartitionGuard<S>,
+    state: &mut Partition<S>,
     buckets: &[Bucket<Keyed<K, V>>],
 ) -> Result<Vec<Slot>> {
     let mut slots = Vec::with_capacity(Bucket::total(buckets));
@@ -25,9 +25,9 @@ pub(crate) fn look_up<K: Key, V, S: Value>(
 /// are still in the processor's cache. After the first one on disk it is like [`look_up`].
 #[inline]
 pub(crate) fn for_each_looked_up<K: Key, V, S: Value>(
-    state: &mut PartitionGuard<S>,
+    state: &mut Partition<S>,
     buckets: Vec<Bucket<Keyed<K, V>>>,
-    mut each: impl FnMut(&mut PartitionGuard<S>, Keyed<K, V>, Slot) -> Result<()>,
+    mut each: impl FnMut(&mut Partition<S>, Keyed<K, V>, Slot) -> Result<()>,
 ) -> Result<()> {
     let (mut block, mut slots) = (KeyBlock::default(), Vec::new());
     let (mut pieces, mut done) = (Bucket::all_pieces(buckets), 0);
@@ -54,7 +54,7 @@ pub(crate) fn for_each_looked_up<K: Key, V, S: Value>(
 /// Appends the slots of the records' keys.
 #[inline]
 pub(crate) fn find<K: Key, V, S: Value>(
-    state: &mut PartitionGuard<S>,
+    state: &mut Partition<S>,
     records: &[Keyed<K, V>],
     block: &mut KeyBlock,
     slots: &mut Vec<Slot>,
@@ -93,9 +93,9 @@ pub(crate) fn look_up_encoded<'k, S: Value>(
 /// Passes each key of a bucket to `each` with its slot. The states need not fit into memory together, so all earlier slots
 /// become invalid.
 pub(crate) fn for_each_due<S: Value>(
-    state: &mut PartitionGuard<S>,
+    state: &mut Partition<S>,
     entries: &[u8],
-    mut each: impl FnMut(&mut PartitionGuard<S>, &[u8], Slot) -> Result<()>,
+    mut each: impl FnMut(&mut Partition<S>, &[u8], Slot) -> Result<()>,
 ) -> Result<()> {
     let (mut ahead, mut keys) = (super::keys(entries).peekable(), super::keys(entries));
     while ahead.peek().is_some() {

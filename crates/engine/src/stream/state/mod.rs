@@ -22,7 +22,7 @@ use std::any::Any;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, OnceLock, PoisonError, RwLock};
 
-use millpond_state::{AnySpec, Operator, PartitionGuard, StateStore, ValueType};
+use millpond_state::{AnySpec, Operator, Partition, StateStore, ValueType};
 
 use crate::exec::Effect;
 use crate::rdd::{Key, RddEnv, Value};
@@ -291,10 +291,10 @@ impl<V: Value> AnyOperator for Stateful<V> {
 
 /// Staged changes of a partition, which are kept if the task succeeds.
 pub(crate) struct StagedState<V: Value> {
-    pub(crate) state: PartitionGuard<V>,
+    pub(crate) state: Partition<V>,
     /// The additional rows, if any.
     pub(crate) times: Option<Times>,
-    pub(crate) timers: Option<PartitionGuard<TimerRow>>,
+    pub(crate) timers: Option<Partition<TimerRow>>,
     pub(crate) once: ComputeOnce,
 }
 
@@ -311,7 +311,7 @@ impl<V: Value> Effect for StagedState<V> {
     }
 }
 
-fn commit_additional(times: Option<Times>, timers: Option<PartitionGuard<TimerRow>>) -> Result<()> {
+fn commit_additional(times: Option<Times>, timers: Option<Partition<TimerRow>>) -> Result<()> {
     if let Some(times) = times {
         times.into_rows().commit_task()?;
     }

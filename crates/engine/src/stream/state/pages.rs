@@ -8,7 +8,7 @@
 use millpond_connector::error::{Error, ErrorKind, Result};
 use millpond_connector::time::BatchTime;
 use millpond_connector::{codec, guard};
-use millpond_state::{PartitionGuard, Slot, hash, is_larger};
+use millpond_state::{Partition, Slot, hash, is_larger};
 use serde::{Deserialize, Serialize};
 
 use crate::rdd::Value;
@@ -119,7 +119,7 @@ struct Step {
 
 /// The trees of a partition, locked by its task. All functions are about the tree of the selected key.
 pub(crate) struct Pages<T: Item> {
-    pub(crate) rows: PartitionGuard<PageOf<T>>,
+    pub(crate) rows: Partition<PageOf<T>>,
     owner: Vec<u8>,
     /// The owner's hash, and how many bytes of `key` name it. Many keys are selected without a use of their trees.
     prefix: Option<(u64, usize)>,
@@ -147,7 +147,7 @@ impl<T: Item> Pages<T> {
         Ok(owners)
     }
 
-    pub(crate) fn new(rows: PartitionGuard<PageOf<T>>, batch: BatchTime) -> Self {
+    pub(crate) fn new(rows: Partition<PageOf<T>>, batch: BatchTime) -> Self {
         let (owner, key, path, newest) = (Vec::new(), Vec::new(), Vec::new(), (batch.as_ms(), 0));
         Pages { rows, owner, prefix: None, key, newest, path, covered: 0..0, len: None, has_changed: false }
     }

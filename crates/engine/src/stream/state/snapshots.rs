@@ -4,7 +4,7 @@ use millpond_connector::codec;
 use std::any::Any;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
-use millpond_state::PartitionGuard;
+use millpond_state::Partition;
 
 use super::keyed::AnyKeyed;
 use crate::exec::{Stage, Task};
@@ -86,7 +86,7 @@ impl<K: Key, S: Value> Gathered<K, S> {
     }
 
     /// Adds all current states of a partition. `of` extracts the state from the stored value.
-    pub(crate) fn all<V: Value>(mut self, state: &mut PartitionGuard<V>, of: impl Fn(&V) -> &S) -> Result<Self> {
+    pub(crate) fn all<V: Value>(mut self, state: &mut Partition<V>, of: impl Fn(&V) -> &S) -> Result<Self> {
         state.visit_all(|visited| match visited.get() {
             Some(held) => {
                 let held = of(held).clone();

@@ -15,11 +15,11 @@ use super::salts::{PartitionKeys, Salts};
 pub(crate) use super::time_rows::{Chunk, Entered, Row, RowKey, RunHeader, TimerRow, keys, push_key};
 use crate::rdd::RddEnv;
 use millpond_connector::error::{Error, ErrorKind, Result};
-use millpond_state::{Operator, PartitionGuard, Slot};
+use millpond_state::{Operator, Partition, Slot};
 
 /// Size at which a chunk is full.
 const CHUNK_BYTES: usize = 4096;
-/// Size from which a later batch begins a new chunk, because it would have to copy this one for its undo log.
+/// Size from which a later batch begins a new chunk, because it would have to encode this one again.
 const CONTINUED_BYTES: usize = 512;
 
 /// Number of bucket heads read together.
@@ -42,7 +42,7 @@ impl Entries {
 
 /// The rows of one partition, locked by its task.
 pub(crate) struct Times {
-    rows: PartitionGuard<Row>,
+    rows: Partition<Row>,
     keys: PartitionKeys,
     begun: Slot,
     /// Number of rows in all partitions.
@@ -106,7 +106,7 @@ impl Times {
     }
 
     /// Returns the lock, for the task's effects.
-    pub(crate) fn into_rows(self) -> PartitionGuard<Row> {
+    pub(crate) fn into_rows(self) -> Partition<Row> {
         self.rows
     }
 
@@ -263,7 +263,7 @@ impl Times {
 }
 
 /// Reads all rows. Returns the header, and the earliest deadline of each bucket.
-fn survey(rows: &mut PartitionGuard<Row>) -> Result<(Option<RunHeader>, BTreeMap<u64, u64>)> {
+fn survey(rows: &mut Partition<Row>) -> Result<(Option<RunHeader>, BTreeMap<u64, u64>)> {
     let (mut header, mut buckets) = (None, BTreeMap::new());
     rows.visit_all(|row| {
         match (codec::decode::<(RowKey, u32)>(row.key())?.0, row.get()) {

@@ -11,7 +11,7 @@ use millpond_connector::codec::{Codec, KeyCodec};
 use std::sync::Arc;
 use std::time::Duration;
 
-use millpond_state::{Partition, PartitionGuard, Slot};
+use millpond_state::{Partition, Slot};
 
 use super::rows::List;
 pub(super) use super::rows::Row;
@@ -35,7 +35,7 @@ pub(super) struct Pane {
 
 /// The panes of one partition, locked by its task.
 pub(super) struct Panes<T: Value> {
-    rows: PartitionGuard<Row<T>>,
+    rows: Partition<Row<T>>,
     partition: usize,
     keys: PartitionKeys,
     /// The codecs of the records, and of their keys.
@@ -58,7 +58,7 @@ pub(super) const GROUP_SHIFT: u32 = 24;
 impl<T: Value> Panes<T> {
     /// Opens the panes of groups 0 to `groups`.
     pub(super) fn open(
-        rows: PartitionGuard<Row<T>>,
+        rows: Partition<Row<T>>,
         partition: usize,
         keys: PartitionKeys,
         key_codec: KeyCodec,
@@ -271,7 +271,7 @@ impl<T: Value> Panes<T> {
     }
 
     /// Returns the changed rows for staging.
-    pub(super) fn finish(mut self) -> Result<PartitionGuard<Row<T>>> {
+    pub(super) fn finish(mut self) -> Result<Partition<Row<T>>> {
         for (group, (list, before)) in (0..).zip(std::mem::take(&mut self.lists)) {
             if list != before {
                 self.select(group);

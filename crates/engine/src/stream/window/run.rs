@@ -11,7 +11,7 @@ use super::inherit::{self, Inherited, KeyOf};
 use super::rows::List;
 use crate::exec::run_stages;
 use crate::stream::outside::{Due, DueCalls, json};
-use millpond_state::{KeyBytes, Operator, PartitionGuard};
+use millpond_state::{KeyBytes, Operator, Partition};
 
 use super::panes::{Chunks, Panes, Row, UNGROUPED};
 use crate::exec::{Effect, Task};
@@ -360,7 +360,7 @@ impl<T: Value, W: Slide<T>> Compute<W::Output> for WindowRdd<T, W> {
 
 /// Staged changes of a task, which are kept if it succeeds.
 struct StagedPanes<T: Value> {
-    panes: PartitionGuard<Row<T>>,
+    panes: Partition<Row<T>>,
     beside: Option<Box<dyn Effect>>,
     once: ComputeOnce,
 }
@@ -381,7 +381,7 @@ impl<T: Value> Effect for StagedPanes<T> {
 }
 
 /// Staged changes of a window's keys.
-pub(super) struct StagedKeys<V: Value>(pub(super) PartitionGuard<V>);
+pub(super) struct StagedKeys<V: Value>(pub(super) Partition<V>);
 
 impl<V: Value> Effect for StagedKeys<V> {
     fn keep(mut self: Box<Self>) -> Result<()> {

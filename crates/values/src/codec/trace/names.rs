@@ -3,8 +3,9 @@
 pub(in crate::codec) use crate::walk::names::{inside, is_decimal, is_unordered, meaning};
 
 /// The beginnings of the names of visitors whose types are always written as they are read.
-const STANDARD: &[&str] = &["serde::", "serde_core::", "uuid::", "chrono::", "millpond_values::datum::", ENGINE];
-const ENGINE: &str = "millpond_engine::stream::";
+const STANDARD: &[&str] = &["serde::", "serde_core::", "uuid::", "chrono::", "millpond_values::datum::"];
+/// The same for the rows of operators and views. These may also convert what they have read.
+const OURS: &[&str] = &["millpond_engine::stream::", "millpond_sql::views::"];
 
 /// Whether a type is the wrapper that serde puts around a field with `serialize_with`.
 pub(in crate::codec) fn is_written_by_function(name: &str) -> bool {
@@ -34,8 +35,10 @@ impl Names {
     pub(super) fn visit(&mut self, visitor: &'static str, value: &'static str) {
         let expected = inside("alloc::boxed::Box<", self.expected).unwrap_or(self.expected);
         let is_in = |name: &str, path: &str| name.trim_start_matches('<').starts_with(path);
-        let is_direct = [value, "str"].contains(&expected) || is_in(expected, "chrono::") || is_in(expected, ENGINE);
-        let is_standard = STANDARD.iter().any(|path| is_in(visitor, path));
+        let is_direct = [value, "str"].contains(&expected)
+            || is_in(expected, "chrono::")
+            || OURS.iter().any(|path| is_in(expected, path));
+        let is_standard = STANDARD.iter().chain(OURS).any(|path| is_in(visitor, path));
         self.has_own_code |= !is_direct || !(is_standard || is_derived(visitor) || is_in(visitor, "rust_decimal::"));
         self.has_other_types |=
             !is_standard || is_unordered(value) || value.ends_with("PathBuf") || value.ends_with("SystemTime");
