@@ -5,14 +5,14 @@ use std::sync::{Mutex, PoisonError};
 
 use millpond::Datum;
 
-use crate::graph;
+use crate::calls::Answer;
 
 /// What `_held.py` says of the state after a call.
-const HELD: i64 = 1;
-const LOST: i64 = 2;
+const HELD: u8 = 1;
+const LOST: u8 = 2;
 
-/// Takes a value, a state, and whether more values follow. Returns the result, a list with the new state, the timers, and where the state is.
-pub(crate) type Call<'a> = &'a dyn Fn(&Datum, &Datum, bool) -> Vec<Datum>;
+/// Takes a value, a state, and whether more values follow.
+pub(crate) type Call<'a> = &'a dyn Fn(&Datum, &Datum, bool) -> Answer;
 
 #[derive(Default)]
 pub(crate) struct Coming(Mutex<HashMap<Vec<u8>, OfKey>>);
@@ -33,15 +33,15 @@ impl Coming {
     }
 
     /// Makes the call for a record. If that loses the object, the earlier calls compute the state again.
-    pub(crate) fn call(&self, key: &Datum, value: Datum, state: Datum, call: Call<'_>) -> Vec<Datum> {
+    pub(crate) fn call(&self, key: &Datum, value: Datum, state: Datum, call: Call<'_>) -> Answer {
         let keys = || self.0.lock().unwrap_or_else(PoisonError::into_inner);
         let (key, OfKey { left, mut held }) = keys().remove_entry(key.as_bytes()).unwrap_or_default();
         let mut answer = call(&value, &state, left > 1);
-        match (answer.last().and_then(Datum::as_i64), held.take()) {
-            (Some(HELD), before) => held.insert(before.unwrap_or((state, Vec::new()))).1.push(value),
-            (Some(LOST), Some((stored, values))) => {
-                let after = |state, value| graph::parts(&call(value, &state, false)[1]).pop().unwrap_or(state);
-                answer[1] = graph::list(&[values.iter().fold(stored, after)]);
+        match (answer.place, held.take()) {
+            (HELD, before) => held.insert(before.unwrap_or((state, Vec::new()))).1.push(value),
+            (LOST, Some((stored, values))) => {
+                let after = |state, value| call(value, &state, false).new_state.unwrap_or(state);
+                answer.new_state = Some(values.iter().fold(stored, after));
             }
             _ => {}
         }

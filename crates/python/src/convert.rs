@@ -8,9 +8,12 @@ use pyo3::prelude::*;
 use pyo3::sync::PyOnceLock;
 use pyo3::types::{PyBool, PyBytes, PyDict, PyFloat, PyInt, PyList, PySet, PyString, PyTuple};
 
+use crate::classes::{Constructor, Finder};
 use crate::details::{self, DETAILED};
+use crate::documents::{READ, Read};
+use crate::moments;
 
-type Object<'py> = Bound<'py, PyAny>;
+pub(crate) type Object<'py> = Bound<'py, PyAny>;
 
 /// By type: the names of its records, or `None` if its objects are replaced; a function that returns their parts; and
 /// perhaps one that returns their details.
@@ -20,6 +23,7 @@ static DECODERS: PyOnceLock<Py<PyAny>> = PyOnceLock::new();
 /// The same for states that are being migrated, whose classes have changed.
 static OLD_DECODERS: PyOnceLock<Py<PyAny>> = PyOnceLock::new();
 const CODEC: &str = "millpond._codec";
+const DATETIME: Token<'_> = Token::Record("datetime");
 
 /// Converts objects, and reuses its buffer. It may have a table that takes the place of `ENCODERS`.
 #[derive(Default)]
@@ -71,6 +75,9 @@ impl Encoder {
             self.0.token(Token::Bytes(bytes.as_bytes()));
         } else if object.is_exact_instance_of::<PySet>() {
             self.write_set(object, depth)?;
+        } else if let Some(text) = moments::text(object, &mut [0; 32])? {
+            self.0.token(DATETIME);
+            self.0.token(Token::Text(text));
         } else {
             self.write_other(object, depth)?;
         }
@@ -110,14 +117,17 @@ impl Encoder {
         Ok(())
     }
 
-    fn write_other(&mut self, object: &Object<'_>, mut depth: usize) -> PyResult<()> {
+    fn write_other<'py>(&mut self, object: &Object<'py>, mut depth: usize) -> PyResult<()> {
         let encoders = match &self.1 {
             Some(encoders) => encoders.bind(object.py()),
             None => ENCODERS.import(object.py(), CODEC, "ENCODERS")?,
         };
         let (names, take_apart, details_of): (Option<Bound<'_, PyString>>, Object<'_>, Option<Object<'_>>) =
             encoders.get_item(object.get_type())?.extract()?;
-        if let Some(details) = details_of.map(|of| of.call1((object,))).transpose()?.filter(|found| !found.is_none()) {
+        let find = |of: Object<'py>| {
+            of.cast_exact::<Finder>().map_or_else(|_| of.call1((object,)), |of| of.get().__call__(object))
+        };
+        if let Some(details) = details_of.map(find).transpose()?.filter(|found| !found.is_none()) {
             depth = deeper(depth)?;
             self.0.token(DETAILED);
             self.write(&details, depth)?;
@@ -139,12 +149,18 @@ fn deeper(depth: usize) -> PyResult<usize> {
 
 #[inline]
 pub(crate) fn object<'py>(py: Python<'py>, datum: &Datum) -> PyResult<Object<'py>> {
-    Decoder { py, reader: datum.reader(), is_old: false }.read(0)
+    next_object(py, &mut datum.reader())
+}
+
+/// Like [`object`], for the next value of a reader.
+#[inline]
+pub(crate) fn next_object<'py>(py: Python<'py>, reader: &mut Reader<'_>) -> PyResult<Object<'py>> {
+    Decoder { py, reader, is_old: false }.read(0)
 }
 
 /// Like [`object`], but a record whose class has changed becomes a namespace with its stored fields.
 pub(crate) fn old_object<'py>(py: Python<'py>, datum: &Datum) -> PyResult<Object<'py>> {
-    Decoder { py, reader: datum.reader(), is_old: true }.read(0)
+    Decoder { py, reader: &mut datum.reader(), is_old: true }.read(0)
 }
 
 /// Like [`old_object`], while another error is being explained.
@@ -161,15 +177,16 @@ pub(crate) fn list<'py, D: std::borrow::Borrow<Datum>>(
     Ok(list)
 }
 
-struct Decoder<'py, 'a> {
+struct Decoder<'py, 'r, 'a> {
     py: Python<'py>,
-    reader: Reader<'a>,
+    reader: &'r mut Reader<'a>,
     is_old: bool,
 }
 
-impl<'py> Decoder<'py, '_> {
+impl<'py> Decoder<'py, '_, '_> {
     fn read(&mut self, depth: usize) -> PyResult<Object<'py>> {
-        let (py, token) = (self.py, self.reader.token().map_err(|error| PyValueError::new_err(error.to_string()))?);
+        let damaged = |error: millpond::Error| PyValueError::new_err(error.to_string());
+        let (py, token) = (self.py, self.reader.token().map_err(damaged)?);
         Ok(match token {
             Token::Null => py.None().into_bound(py),
             Token::Bool(value) => value.into_bound_py_any(py)?,
@@ -189,17 +206,31 @@ impl<'py> Decoder<'py, '_> {
                 }
                 map.into_any()
             }
+            READ => Read::new(self.reader).map_err(damaged)?.into_bound_py_any(py)?,
+            // The missing time of pandas has a text without digits.
+            DATETIME if matches!(self.reader.clone().token(), Ok(Token::Text(text)) if text.ends_with(char::is_numeric)) => {
+                moments::datetime_of(self.read(depth)?.cast()?)?
+            }
             Token::Record(names) => {
                 let (decoders, name) =
                     if self.is_old { (&OLD_DECODERS, "OLD_DECODERS") } else { (&DECODERS, "DECODERS") };
                 let make = decoders.import(py, CODEC, name)?.get_item(names)?;
-                make.call1(PyTuple::new(py, self.parts(token, depth)?)?)?
+                let parts = self.parts(token, depth)?;
+                match make.cast_exact::<Constructor>() {
+                    Ok(constructor) => constructor.get().make(py, &parts)?,
+                    Err(_) => make.call1(PyTuple::new(py, parts)?)?,
+                }
             }
         })
     }
 
     fn parts(&mut self, of: Token<'_>, depth: usize) -> PyResult<Vec<Object<'py>>> {
-        (0..of.parts()).map(|_| self.read(deeper(depth)?)).collect()
+        let count = of.parts();
+        let mut parts = Vec::with_capacity(count);
+        for _ in 0..count {
+            parts.push(self.read(deeper(depth)?)?);
+        }
+        Ok(parts)
     }
 }
 
@@ -213,5 +244,5 @@ pub(crate) fn encode<'py>(value: &Object<'py>) -> PyResult<Bound<'py, PyBytes>> 
 #[pyfunction]
 #[pyo3(signature = (data, is_old = false))]
 pub(crate) fn decode<'py>(py: Python<'py>, data: &[u8], is_old: bool) -> PyResult<Object<'py>> {
-    Decoder { py, reader: Datum::from_bytes(data).reader(), is_old }.read(0)
+    Decoder { py, reader: &mut Datum::from_bytes(data).reader(), is_old }.read(0)
 }

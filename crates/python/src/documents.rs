@@ -2,16 +2,21 @@
 //!
 //! Most documents are parsed here, without the GIL. One whose digits a double could lose is only checked, and goes on as text.
 
-use millpond::datum::Token;
+use millpond::datum::{Reader, Token, Writer};
 use millpond::source::{MalformedRecord, RecordRef};
 use millpond::{BoxError, Datum};
 use millpond_connector::source::parsed_later;
+use pyo3::IntoPyObjectExt;
+use pyo3::exceptions::{PyIndexError, PyValueError};
 use pyo3::prelude::*;
 
+use crate::convert::{self, Object};
 use crate::graph::compose;
 
-const DOCUMENT: Token<'_> = Token::Record("millpond.errors:_Document\0text");
-const MALFORMED: Token<'_> = Token::Record("millpond.errors:_Malformed\0value\0reason");
+pub(crate) const DOCUMENT: Token<'_> = Token::Record("millpond.errors:_Document\0text");
+pub(crate) const MALFORMED: Token<'_> = Token::Record("millpond.errors:_Malformed\0value\0reason");
+/// Becomes a [`Read`].
+pub(crate) const READ: Token<'_> = Token::Record("read\0name\0line\0partition\0offset\0value");
 /// Every integer with at most this many digits fits into 64 bits.
 const SAFE_DIGITS: usize = 18;
 
@@ -21,13 +26,19 @@ pub(crate) type Decode = fn(&RecordRef<'_>) -> Result<Datum, BoxError>;
 pub(crate) fn parse<const AS_TEXT: bool>(record: &RecordRef<'_>) -> Result<Datum, BoxError> {
     let json = record.value().ok_or("the record has no value")?;
     let parsed = serde_json::from_slice(json);
-    let has_long_number = || json.split(|byte| !byte.is_ascii_digit()).any(|digits| digits.len() > SAFE_DIGITS);
-    if !(AS_TEXT || has_long_number()) {
+    if !(AS_TEXT || has_long_number(json)) {
         return Ok(parsed?);
     }
     // An integer beyond the range of doubles is valid too.
     parsed.or_else(|error| serde_json::from_slice(&with_short_numbers(json)).map_err(|_| error))?;
     Ok(compose(DOCUMENT, &[record.text()?.into()]))
+}
+
+/// A long run of digits covers one of the bytes that this looks at first.
+fn has_long_number(json: &[u8]) -> bool {
+    let digits = |bytes: &mut dyn Iterator<Item = &u8>| bytes.take_while(|byte| byte.is_ascii_digit()).count();
+    let is_long = |at: usize| digits(&mut json[..at].iter().rev()) + digits(&mut json[at..].iter()) > SAFE_DIGITS;
+    (0..json.len()).step_by(SAFE_DIGITS).any(|at| json[at].is_ascii_digit() && is_long(at))
 }
 
 pub(crate) fn read<const AS_TEXT: bool>(record: &RecordRef<'_>) -> Result<Datum, BoxError> {
@@ -60,14 +71,57 @@ pub(crate) fn of_fault(fault: MalformedRecord) -> Datum {
 
 /// Every value has its origin, because only Python finds out whether it fits its type.
 pub(crate) fn with_origin(value: &Datum, record: &RecordRef<'_>) -> Datum {
-    let origin = match (record.topic(), record.line(), record.offset()) {
-        (path, Some(line), byte) => format!("{path}, line {line}, byte {byte}"),
-        ("", ..) => "received from a socket".to_owned(),
-        // The name of a topic has neither.
-        (name, _, offset) if name.contains(['/', ' ']) => format!("{name}, offset {offset}"),
-        (topic, _, offset) => format!("topic {topic}, partition {}, offset {offset}", record.partition()),
-    };
-    Datum::pair(value, &origin.as_str().into())
+    let line = record.line().map_or(Token::Null, |line| Token::Int(line as i64));
+    let place = [Token::Text(record.topic()), line, Token::Int(record.partition().into()), Token::Int(record.offset())];
+    let mut writer = Writer::with_capacity(value.as_bytes().len() + record.topic().len() + 64);
+    writer.token(READ);
+    place.into_iter().for_each(|part| writer.token(part));
+    writer.datum(value);
+    writer.finish()
+}
+
+/// A record of a source before its parser. Python can use it as a pair of a value and its origin, which are made only then.
+#[pyclass(frozen, sequence, module = "millpond._millpond")]
+pub(crate) struct Read {
+    /// The bytes of the fields of [`READ`].
+    parts: Datum,
+}
+
+impl Read {
+    /// Takes the fields from a reader.
+    pub(crate) fn new(reader: &mut Reader<'_>) -> millpond::Result<Self> {
+        Ok(Read { parts: Datum::from_bytes(reader.skip(READ.parts())?) })
+    }
+
+    /// Returns a reader of the value.
+    pub(crate) fn reader(&self) -> Reader<'_> {
+        let mut reader = self.parts.reader();
+        let _ = reader.skip(4);
+        reader
+    }
+
+    fn origin(&self) -> millpond::Result<String> {
+        let mut reader = self.parts.reader();
+        let (name, line, partition, offset) = (reader.datum()?, reader.datum()?, reader.datum()?, reader.datum()?);
+        Ok(match name.as_str().unwrap_or_default() {
+            path if !line.is_null() => format!("{path}, line {line}, byte {offset}"),
+            "" => "received from a socket".to_owned(),
+            // The name of a topic has neither.
+            name if name.contains(['/', ' ']) => format!("{name}, offset {offset}"),
+            topic => format!("topic {topic}, partition {partition}, offset {offset}"),
+        })
+    }
+}
+
+#[pymethods]
+impl Read {
+    fn __getitem__<'py>(&self, py: Python<'py>, index: usize) -> PyResult<Object<'py>> {
+        match index {
+            0 => convert::next_object(py, &mut self.reader()),
+            1 => self.origin().map_err(|error| PyValueError::new_err(error.to_string()))?.into_bound_py_any(py),
+            _ => Err(PyIndexError::new_err("a record of a source has a value and an origin")),
+        }
+    }
 }
 
 /// Counts a record that the parser in Python has refused. It has a reason if it is skipped.

@@ -5,13 +5,14 @@ use millpond::event::{EventStream, Late, Period, Revised, Revision, Side, Timing
 use millpond::{Datum, Result};
 
 use crate::arguments::{Arguments, unknown};
+use crate::calls::WithState;
 use crate::function::or_fail;
 use crate::graph::{self, Records, Stream, Streams, compose, count};
 use crate::keys;
 use crate::migrations::{Waiting, migrated};
 use crate::reducer::Reducer;
 use crate::tables::JoinedRows;
-use crate::{collections, keyed, outside};
+use crate::{collections, outside};
 
 const WINDOW: Token<'_> = Token::Record("millpond.events:Window\0start_ms\0end_ms");
 const REVISION: Token<'_> = Token::Record("millpond.events:Revision\0value\0timing\0replaces");
@@ -98,10 +99,10 @@ pub(crate) fn apply<'g>(
             })
         }
         "map_with_state" => {
-            let function = node.function("function")?;
+            let function = WithState::of(node)?;
             let results =
                 by_key(input)?.map_values(Waiting).map_with_state(&name()?, move |time_ms, key, value, state| {
-                    keyed::map_with_state(&function, time_ms, key, value.map(|Waiting(value)| value), state, None)
+                    function.call(time_ms, key, value.map(|Waiting(value)| value), state)
                 });
             Stream::Events(late.split(with_records(results, node)?, move |(key, Waiting(value))| pair((key, value))))
         }

@@ -52,7 +52,10 @@ impl Function {
     /// Calls a function of a few values. `names` are what an error calls them.
     pub(crate) fn of_values<const N: usize>(&self, names: [&str; N], values: [&Datum; N]) -> Result<Datum> {
         attach(|py| {
-            let call = || self.bind(py).call1(convert::list(py, values)?.to_tuple());
+            let call = || match values[..] {
+                [one, other] => self.bind(py).call1((convert::object(py, one)?, convert::object(py, other)?)),
+                _ => self.bind(py).call1(convert::list(py, values)?.to_tuple()),
+            };
             let named = || names.into_iter().zip(values).collect::<Vec<_>>();
             result_of(&mut Encoder::default(), &call().map_err(|error| failed(py, error, &named()))?)
         })

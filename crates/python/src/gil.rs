@@ -1,4 +1,4 @@
-//! Attaches threads of the engine to the interpreter, and handles its end. The only module with `unsafe`.
+//! Attaches threads of the engine to the interpreter, and handles its end.
 //!
 //! Python makes a thread state for each attach of a foreign thread, and deletes it afterwards. That takes several microseconds, and
 //! empties `threading.local()`. So each thread keeps its state until it ends.

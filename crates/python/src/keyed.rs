@@ -1,13 +1,15 @@
 //! Operators on pairs of key and value: within a batch, over windows, and with state.
 
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use millpond::rdd::Value;
 use millpond::stream::{Updated, Updates};
-use millpond::{DStream, Datum, Error, Result, State, Values};
+use millpond::{DStream, Datum, Error, Result, Values};
 use pyo3::prelude::*;
 
 use crate::arguments::{Arguments, unknown};
+use crate::calls::WithState;
 use crate::convert::{self, Encoder};
 use crate::function::{Function, explained, failed, or_fail, result_of};
 use crate::gil::attach;
@@ -82,14 +84,11 @@ pub(crate) fn apply<'g, K: KeyType>(
             with_options(seeded::<K, _, _>(updated, node, Ok)?, node)?
         }
         "map_with_state" => {
-            let function = node.function("function")?;
-            let coming = node.flag("may_hold")?.then(std::sync::Arc::<crate::coming::Coming>::default);
-            let ahead = coming.clone().map(|coming| {
-                std::sync::Arc::new(move |keys: &[&K]| coming.expect(keys.iter().map(|key| key.datum()))) as _
-            });
-            let results = pairs.map_with_state_ahead(&name()?, ahead, move |time, key: &K, value, state| {
-                map_with_state(&function, time, &key.datum(), value, state, coming.as_deref())
-            });
+            let function = Arc::new(WithState::of(node)?);
+            let results =
+                pairs.map_with_state_in(&name()?, Some(function.clone()), move |time, key: &K, value, state| {
+                    function.call(time.into(), &key.datum(), value, state)
+                });
             let results = node.set_duration(seeded::<K, _, _>(results, node, Ok)?, "timeout", DStream::timeout)?;
             return Ok(Stream::Records(with_options(node.set_flag(results, "timers", DStream::timers)?, node)?));
         }
@@ -243,39 +242,4 @@ fn update(
         explained(py, error, shown.into_iter().filter_map(|(name, object)| Some((name, object?))).collect())
     })?;
     if updated.is_none() { Ok(None) } else { result_of(encoder, &updated).map(Some) }
-}
-
-/// Calls a function that `millpond._functions.with_state` has wrapped, and applies the changes that it returns.
-pub(crate) fn map_with_state(
-    function: &Function,
-    time: impl Into<u64>,
-    key: &Datum,
-    value: Option<Datum>,
-    state: &mut State<'_, Datum>,
-    coming: Option<&crate::coming::Coming>,
-) -> Option<Datum> {
-    let timer_ms = state.timer_ms().map_or_else(Datum::default, graph::count);
-    let (time, is_timing_out) = (time.into(), state.is_timing_out());
-    let call = |value: &Datum, old: &Datum, has_more: bool| {
-        let is_timing_out = millpond::datum::Token::Bool(is_timing_out).into();
-        let occasion = graph::list(&[graph::count(time), timer_ms.clone(), is_timing_out, i64::from(has_more).into()]);
-        graph::parts(&or_fail(function.of_values(["key", "value", "state", ""], [key, value, old, &occasion])))
-    };
-    let old = state.get().cloned().unwrap_or_default();
-    let mut answer = match (coming, value) {
-        (Some(coming), Some(value)) => coming.call(key, value, old, &call),
-        (_, value) => call(&value.unwrap_or_default(), &old, false),
-    };
-    answer.truncate(3);
-    let [result, changed, timers] = or_fail(answer.try_into().map_err(|_| unknown("map_with_state")));
-    match graph::parts(&changed).pop() {
-        Some(new) if new.is_null() => state.remove(),
-        Some(new) => state.update(new),
-        None => {}
-    }
-    for (at_ms, is_set) in graph::parts(&timers).iter().filter_map(Datum::as_pair) {
-        let at_ms = at_ms.as_i64().unwrap_or_default().unsigned_abs();
-        if is_set.as_i64() == Some(1) { state.set_timer(at_ms) } else { state.cancel_timer(at_ms) }
-    }
-    (!result.is_null()).then_some(result)
 }

@@ -3,8 +3,9 @@
 //! The package in `python/millpond` records a pipeline as a list of nodes, and this crate turns that list into a graph of the engine.
 //! The engine holds no Python objects but functions: records, keys and states cross as [`Datum`](millpond::Datum).
 //!
-//! - values: `convert` (Python objects), `details`, `keys`, `columns` (Arrow), `documents` (input), `published` (output)
-//! - calling Python: `gil`, `function`, `futures`, `reducer`, `incidents`
+//! - values: `convert` (Python objects), `classes`, `moments`, `details`, `keys`, `columns` (Arrow), `documents` and `plan` (input),
+//!   `published` (output)
+//! - calling Python: `gil`, `function`, `calls`, `futures`, `reducer`, `incidents`
 //! - the graph: `arguments`, `graph`, `keyed`, `collections`, `events`, `migrations`, `outside`, `tables`, `sql`
 //! - sources: `sources`, `files`, `channel`, `kafka_input`, `receivers`, `changes`, `own_sources`
 //! - sinks: `sinks`, `kafka_output`, `lake`, `own_sink`; for both, `connection` and `schemas`
@@ -13,8 +14,10 @@
 //! One rule excludes deadlocks: every call from Python that waits for the engine detaches from the interpreter first.
 
 mod arguments;
+mod calls;
 mod changes;
 mod channel;
+mod classes;
 mod collections;
 mod columns;
 mod coming;
@@ -39,9 +42,11 @@ mod lake;
 mod logging;
 mod migrations;
 mod models;
+mod moments;
 mod outside;
 mod own_sink;
 mod own_sources;
+mod plan;
 mod published;
 mod receivers;
 mod reducer;
@@ -65,6 +70,9 @@ fn _millpond(module: &Bound<'_, PyModule>) -> PyResult<()> {
     module.add_class::<channel::Channel>()?;
     module.add_class::<models::Deploy>()?;
     module.add_class::<channel::Push>()?;
+    module.add_class::<classes::Constructor>()?;
+    module.add_class::<classes::Finder>()?;
+    module.add_class::<plan::Plan>()?;
     module.add_class::<collections::Lent>()?;
     module.add_class::<connection::Connection>()?;
     module.add_class::<futures::Commit>()?;
@@ -96,6 +104,7 @@ fn _millpond(module: &Bound<'_, PyModule>) -> PyResult<()> {
     module.add_function(wrap_pyfunction!(logging::next_log_record, module)?)?;
     module.add_function(wrap_pyfunction!(logging::set_log_level, module)?)?;
     module.add_function(wrap_pyfunction!(logging::wake_log_reader, module)?)?;
+    module.add_function(wrap_pyfunction!(moments::datetime_of, module)?)?;
     module.add_function(wrap_pyfunction!(command::command, module)?)?;
     module.add_function(wrap_pyfunction!(published::json, module)?)?;
     Ok(())

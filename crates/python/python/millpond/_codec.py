@@ -39,7 +39,8 @@ def _datetime_text(value: datetime) -> str:
     return value.isoformat() + zone
 
 
-def datetime_of(text: str) -> datetime:
+def in_named_zone(text: str) -> datetime:
+    """Reads a time that the name of its zone follows in brackets. The native module calls it."""
     moment, _, zone = text.partition("[")
     value = datetime.fromisoformat(moment)
     # A zone that was read from a file has no name.
@@ -54,7 +55,7 @@ def datetime_of(text: str) -> datetime:
 
 def _stored_datetime(text: str) -> Any:
     """The missing time of pandas is a `datetime` too."""
-    return importlib.import_module("pandas").NaT if text == "NaT" else datetime_of(text)
+    return importlib.import_module("pandas").NaT if text == "NaT" else _millpond.datetime_of(text)
 
 
 def _array_parts(array: Any) -> tuple[str, tuple[int, ...], bytes]:
@@ -303,11 +304,24 @@ def _refused_object(cls: type, error: Exception) -> Any:
     raise error
 
 
+def _is_plain_model(cls: Any) -> bool:
+    """Returns whether pydantic's `model_construct` would only set the fields. Private attributes come with a hook."""
+    is_inherited = getattr(getattr(cls, "model_construct", None), "__module__", "") == "pydantic.main"
+    return (
+        is_inherited
+        and cls.__new__ is object.__new__
+        and not (cls.__pydantic_post_init__ or cls.__pydantic_root_model__ or cls.model_config.get("extra") == "allow")
+    )
+
+
 def _constructor_of_library(cls: Any, fields: tuple[str, ...]) -> Decoder:
     """Both libraries call a hook of the class for each new object. It must not change the fields a second time."""
     make, hook = getattr(cls, "model_construct", cls), getattr(cls, "model_post_init", getattr(cls, "__post_init__", None))
     has_hook = hook is not None and not hook.__module__.startswith("pydantic.")
     has_crossed_names = any(field.alias in fields and field.alias != name for name, field in pydantic_fields(cls).items())
+
+    if _is_plain_model(cls) and not has_crossed_names:
+        return _millpond.Constructor(cls, object.__new__, fields, is_model=True)
 
     def construct(*values: Any) -> Any:
         named = dict(zip(fields, values, strict=False))
@@ -330,7 +344,7 @@ def _constructor_of_library(cls: Any, fields: tuple[str, ...]) -> Decoder:
 
 def _with_defaults(cls: type, fields: tuple[str, ...], stored: list[str]) -> Decoder:
     """Reads objects that were stored with fewer fields, or with another order."""
-    construct, defaults, added = _constructor(cls, fields), defaults_of(cls), [name for name in fields if name not in stored]
+    construct, defaults, added = constructor(cls, fields), defaults_of(cls), [name for name in fields if name not in stored]
 
     def convert(*values: Any) -> Any:
         if not stored and values != (None,):
@@ -345,21 +359,13 @@ def _with_defaults(cls: type, fields: tuple[str, ...], stored: list[str]) -> Dec
     return convert
 
 
-def _constructor(cls: Any, fields: tuple[str, ...]) -> Decoder:
+def constructor(cls: Any, fields: tuple[str, ...]) -> Decoder:
     """Like pickle, this calls no `__init__` of a dataclass: the values were checked when the object was made."""
     if issubclass(cls, tuple):
-        return lambda *values: tuple.__new__(cls, values[: len(fields)])
+        return _millpond.Constructor(cls, tuple.__new__, fields)
     if not dataclasses.is_dataclass(cls):
         return _constructor_of_library(cls, fields)
-    new = _details.allocator(cls)
-
-    def construct(*values: Any) -> Any:
-        made = new(cls)
-        for field, value in zip(fields, values, strict=False):
-            object.__setattr__(made, field, value)
-        return made
-
-    return construct
+    return _millpond.Constructor(cls, _details.allocator(cls), fields)
 
 
 def _or_as_stored(decode: Decoder, stored: Any) -> Any:
@@ -396,7 +402,7 @@ class _Decoders(dict[str, Decoder]):
             return cls if issubclass(cls, enum.Flag) else functools.partial(_details.member, cls)
         fields = None if cls is None else fields_of(cls)
         if fields == tuple(stored):
-            return _constructor(cls, tuple(stored))
+            return constructor(cls, tuple(stored))
         if self.accepts_changed:
             return lambda *values: Stored(**dict(zip(stored, values, strict=False))) if stored else values[0]
         was = f"{name.partition(':')[2]}({', '.join(stored)})"

@@ -9,7 +9,7 @@ import operator
 import threading
 import types
 from collections import OrderedDict, defaultdict, deque
-from collections.abc import Callable, Hashable, Mapping
+from collections.abc import Callable, Collection, Hashable, Mapping
 from datetime import time
 from decimal import Decimal
 from typing import Any, NoReturn
@@ -95,12 +95,16 @@ def _encoded(owner: object, attributes: Mapping[str, Any]) -> dict[str, bytes]:
     return kept
 
 
-def _other_attributes(cls: type, fields: tuple[str, ...]) -> Callable[[Any], dict[str, Any]]:
-    known, has_dict = frozenset(fields), cls.__dictoffset__ != 0
+def _other_slots(cls: type, known: Collection[str]) -> list[str]:
     members = (entry for base in cls.__mro__ if "__slots__" in vars(base) for entry in vars(base).items())
     slots = [name for name, one in members if type(one) is types.MemberDescriptorType and name not in known and name[:2] != "__"]
     if issubclass(cls, BaseException) and "args" not in known:
         slots.append("args")
+    return slots
+
+
+def _other_attributes(cls: type, fields: tuple[str, ...]) -> Callable[[Any], dict[str, Any]]:
+    known, has_dict, slots = frozenset(fields), cls.__dictoffset__ != 0, _other_slots(cls, fields)
 
     def attributes(value: Any) -> dict[str, Any]:
         found = {name: getattr(value, name) for name in slots if hasattr(value, name)} if slots else {}
@@ -111,7 +115,7 @@ def _other_attributes(cls: type, fields: tuple[str, ...]) -> Callable[[Any], dic
     return attributes
 
 
-def of_records(cls: type, fields: tuple[str, ...]) -> Finder:
+def of_records(cls: type, fields: tuple[str, ...]) -> Finder | None:
     attributes = _other_attributes(cls, fields)
 
     def of_record(value: Any) -> Details | None:
@@ -131,7 +135,13 @@ def of_records(cls: type, fields: tuple[str, ...]) -> Finder:
     def of_collection(value: Any) -> Details | None:
         return (of_record(value) or {}) | {"content": next((one for one in (dict, set) if isinstance(value, one)), list)(value)}
 
-    return of_model if hasattr(cls, "model_construct") else of_collection if _base_of(cls) in _FILL else of_record
+    is_model = hasattr(cls, "model_construct")
+    if not is_model and _base_of(cls) in _FILL:
+        return of_collection
+    find = of_model if is_model else of_record
+    if _other_slots(cls, fields):
+        return find
+    return _millpond.Finder(fields, is_model, find) if cls.__dictoffset__ else None
 
 
 def allocator(cls: Any) -> Callable[[Any], Any]:

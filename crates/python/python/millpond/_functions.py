@@ -101,10 +101,11 @@ def _is_of_record(error: BaseException | None) -> bool:
 def _parse(function: Function, records: list[Any], *, skips: bool) -> list[Any]:
     """A source sends each value with the place where it was read."""
     results = []
-    for value, origin in records:
+    for record in records:
         try:
-            results.append(function(value))
+            results.append(function(record))
         except Exception as error:
+            value, origin = record
             if _is_of_record(error):
                 reason = str(_libraries.without_input(error)).encode(errors="replace").decode()
                 _millpond.note_malformed(origin, reason if skips else None)
@@ -302,6 +303,9 @@ def fuse_by_record(steps: Sequence[Step], *, has_keys: bool) -> InPieces:
     """Like `fuse`, but returns a list of results for each record. Empty pieces give the engine control while it has many."""
     functions, slices = [step.of_list(has_keys) for step in steps], _slicer()
     ways = [(function, _in_slices(function)) for function in functions]
+    if all(step.kind in ("map", "map_values") for step in steps):
+        one_each = fuse(steps, has_keys=has_keys)
+        return _in_slices(lambda records: [[result] for result in one_each(records)])
 
     def run(records: list[Any]) -> Iterator[list[Any]]:
         for part in slices(records):
@@ -397,11 +401,6 @@ def state_annotation(function: Callable[[Any, Any, State[Any]], Any]) -> Any:
     return next(iter(typing.get_args(_types.parameter(function, 2))), None)
 
 
-def with_state(function: Callable[[Any, Any, State[Any]], Any]) -> Callable[..., Any]:
-    """Returns a function of plain values, which returns the result, the new state if there is one, and the timers."""
-
-    def call(key: Any, value: Any, stored: Any, occasion: list[Any]) -> Any:
-        state: State[Any] = State(stored, *occasion[:-1])
-        return function(key, value, state), [state._state] if state._changed else [], state._timers
-
-    return _states.restoring(call, 2, state_annotation(function))
+def with_state(function: Callable[[Any, Any, State[Any]], Any]) -> dict[str, Any]:
+    """Returns the arguments of a node with the function of `map_with_state`. The native module reads the fields of its `State`."""
+    return {"function": checked(function, "map_with_state"), "handle": _states.restoring(State, 0, state_annotation(function))}

@@ -5,10 +5,11 @@ from collections.abc import Callable
 from datetime import date, time, timedelta
 from enum import Enum
 from numbers import Number
-from typing import Any
+from typing import Any, cast
 from uuid import UUID
 
 from millpond import _codec
+from millpond._functions import State
 from millpond.errors import _Held
 
 # Maximum number of objects of one operator. Further states are pickled for each record.
@@ -39,23 +40,24 @@ def _is_private(state: Any, decoded: list[Any]) -> bool:
     return len({*map(id, parts)} & {*map(id, decoded)}) == len(parts) and any(type(part) in _codec.PICKLED for part in parts)
 
 
-def holding(call: Callable[..., Any]) -> Callable[..., Any]:
-    """Wraps a result of `with_state`. The engine has a number in place of the state, until the last record of the key."""
+def holding(function: Callable[..., Any]) -> Callable[..., Any]:
+    """Wraps the function of `map_with_state`. The engine has a number in place of the state, until the last record of the key."""
     objects: dict[int, Any] = {}
     numbers, always_updates = itertools.count(), True
 
-    def run(key: Any, value: Any, state: Any, occasion: list[Any]) -> Any:
+    def run(key: Any, value: Any, state: State[Any], has_more: bool) -> tuple[Any, int]:
         nonlocal always_updates
-        was_held = type(state) is _Held
-        state = objects.pop(state.number) if was_held else state
-        decoded = _mutable_parts(state) if always_updates and occasion[-1] else []
-        result, changed, timers = call(key, value, state, occasion)
-        if was_held and not changed:
+        if was_held := type(held := state.get()) is _Held:
+            state._state = objects.pop(cast(_Held, held).number)
+        decoded = _mutable_parts(state.get()) if always_updates and has_more else []
+        result = function(key, value, state)
+        if was_held and not state._changed:
             always_updates = False
-            return result, changed, timers, _LOST
-        if decoded and changed and len(objects) < _LIMIT and _is_private(changed[0], decoded):
-            objects[number := next(numbers)] = changed[0]
-            return result, [_Held(number)], timers, _HELD
-        return result, changed, timers, _STORED
+            return result, _LOST
+        if decoded and state._changed and len(objects) < _LIMIT and _is_private(state.get(), decoded):
+            objects[number := next(numbers)] = state.get()
+            state.update(_Held(number))
+            return result, _HELD
+        return result, _STORED
 
     return run

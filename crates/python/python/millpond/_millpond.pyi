@@ -1,10 +1,15 @@
 """The native module. Its sources are in crates/python/src."""
 
 from collections.abc import Callable, Sequence
-from typing import Any, final
+from datetime import datetime
+from typing import Any, TypeAlias, final
 
 __all__ = [
     "Channel",
+    "Constructor",
+    "Finder",
+    "Plan",
+    "datetime_of",
     "Deploy",
     "Get",
     "Push",
@@ -155,3 +160,43 @@ class StateTables:
     def query(self, query: str, parameters: list[dict[str, Any]], bind: Callable[..., object]) -> list[Any]: ...
     def export(self, query: str, path: str, format: str, exact: bool) -> None: ...
     def mount(self, running: Running) -> None: ...
+def datetime_of(text: str) -> datetime: ...
+
+@final
+class Constructor:
+    def __new__(cls, of: type, new: Callable[..., Any], fields: Sequence[str], is_model: bool = False) -> Constructor: ...
+    def __call__(self, *values: Any) -> Any: ...
+
+@final
+class Finder:
+    def __new__(cls, fields: Sequence[str], is_model: bool, find: _Parse) -> Finder: ...
+    def __call__(self, value: Any, /) -> Any: ...
+
+_Parse: TypeAlias = Callable[[Any], Any]
+
+@final
+class Plan:
+    @staticmethod
+    def any(otherwise: _Parse) -> Plan: ...
+    @staticmethod
+    def scalar(of: type, conversions: dict[type, _Parse], what: str, otherwise: _Parse) -> Plan: ...
+    @staticmethod
+    def choice(choices: dict[str, Any], otherwise: _Parse) -> Plan: ...
+    @staticmethod
+    def optional(plan: _Parse) -> Plan: ...
+    @staticmethod
+    def sequence(of: type, parts: list[_Parse], is_fixed: bool, otherwise: _Parse) -> Plan: ...
+    @staticmethod
+    def entries(
+        fields: dict[str, _Parse],
+        otherwise: _Parse,
+        *,
+        key: _Parse | None = None,
+        others: _Parse | None = None,
+        finish: _Parse | None = None,
+        constructor: Constructor | None = None,
+    ) -> Plan: ...
+    @staticmethod
+    def document(value: _Parse, text: _Parse, otherwise: _Parse) -> Plan: ...
+    def __call__(self, value: Any) -> Any: ...
+    def read(self, record: Any) -> Any: ...

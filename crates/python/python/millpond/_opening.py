@@ -14,13 +14,18 @@ class SourceParser:
 
     def __init__(self, make: Callable[[Flags], Any], is_json: bool) -> None:
         self._make, self._is_json = make, is_json
-        self.current = make(flags_of(NEWEST, is_json))
+        self._use(flags_of(NEWEST, is_json))
 
     def select(self, number: int, is_replay: Callable[[], bool]) -> None:
-        self.current = self._make(flags_of(number, self._is_json)._replace(is_replay=is_replay))
+        self._use(flags_of(number, self._is_json)._replace(is_replay=is_replay))
 
-    def parse(self, value: Any) -> Any:
-        return self.current.parse(value)
+    def _use(self, flags: Flags) -> None:
+        self.current = parser = self._make(flags)
+        self._read: Callable[[Any], Any] = parser.document.read if self._is_json else lambda record: parser.parse(record[0])
+
+    def read(self, record: Any) -> Any:
+        """Takes a pair of a value and its origin."""
+        return self._read(record)
 
 
 class Opening:

@@ -1,10 +1,12 @@
 """Checks the JSON of a source against its annotation, and converts it. It reads every form that sinks write.
 
+An annotation is read once, and becomes a plan that the native module carries out.
 Directories depend on the values that it returns. `legacy.releases` says where a change belongs.
 """
 
 import dataclasses
 import enum
+import functools
 import inspect
 import itertools
 import json
@@ -16,11 +18,12 @@ from collections import Counter, OrderedDict, abc, defaultdict, deque
 from collections.abc import Callable
 from datetime import date, datetime, time, timedelta
 from decimal import Decimal
-from typing import Annotated, Any, Literal
+from typing import Annotated, Any, Literal, NoReturn, cast
 from uuid import UUID
 
-from millpond import _codec, _libraries, _loss, _types
+from millpond import _codec, _libraries, _loss, _millpond, _types
 from millpond._libraries import Number
+from millpond._millpond import Plan
 from millpond.errors import ConfigurationError, _Document, _Malformed, _says_later
 from millpond.legacy import basic
 from millpond.legacy.releases import NEW, Flags
@@ -55,7 +58,7 @@ _SCALARS: dict[Any, tuple[tuple[type, ...], Parse]] = {
     Decimal: ((str, int, float, Number), lambda value: Decimal(value.text if type(value) is Number else str(value))),
     bytes: ((list,), bytes),
     bytearray: ((list,), bytearray),
-    datetime: ((str,), lambda text: _codec.datetime_of(_with_offset(text))),
+    datetime: ((str,), _millpond.datetime_of),
     date: ((str,), date.fromisoformat),
     time: ((str,), lambda text: time.fromisoformat(_with_offset(text))),
     timedelta: ((str,), _duration_of),
@@ -77,10 +80,10 @@ def _plain(value: Any) -> Any:
     return float(value) if type(value) is Number else value
 
 
-def _mismatch(annotation: Any, where: str, value: Any) -> TypeError:
+def _refuse(annotation: Any, where: str, value: Any) -> NoReturn:
     found = "None" if value is None else "a float" if type(value) is Number else f"of the type {type(value).__name__}"
     wanted = str(annotation).removeprefix("typing.") if typing.get_origin(annotation) is Literal else _types.describe(annotation)
-    return TypeError(f"{where} must be {wanted}, but it is {found}")
+    raise TypeError(f"{where} must be {wanted}, but it is {found}")
 
 
 def without_unit(where: str) -> ConfigurationError:
@@ -144,8 +147,11 @@ class Parser:
         self._aliases: list[tuple[Any, list[Parse]]] = []
         self._inside: list[Any] = []
         self._of_text: Parse | None = None
+        self._any: Parse = Plan.any(lambda value: _plain(value) if self.needs_text or flags.is_basic else value)
         self._of_value = self._parser(annotation, where)
         self._loads: Parse = basic.loads if flags.is_basic else _libraries.loads if self.needs_text else json.loads
+        self._read_text = self._of_text or (lambda text: self._of_value(self._loads(text)))
+        self.document = Plan.document(self._of_value, self._read_text, self.parse)
 
     def arguments(self) -> dict[str, Any]:
         """Returns what the native module must know about the type."""
@@ -153,13 +159,10 @@ class Parser:
 
     def parse(self, value: Any) -> Any:
         if type(value) is _Document:
-            return self._of_text(value.text) if self._of_text else self._of_value(self._loads(value.text))
+            return self._read_text(value.text)
         if type(value) is _Malformed:
             raise ValueError(f"the record is no JSON: {value.reason}")
         return self._of_value(value)
-
-    def _any(self, value: Any) -> Any:
-        return _plain(value) if self.needs_text or self._flags.is_basic else value
 
     def _parser(self, annotation: Any, where: str) -> Parse:
         if self._flags.is_basic and (parse := self._basic(annotation, where)):
@@ -284,14 +287,8 @@ class Parser:
         cls, arguments = LISTS[typing.get_origin(annotation) or annotation], typing.get_args(annotation)
         is_fixed = cls is tuple and hasattr(annotation, "__args__") and ... not in arguments
         parts = [self._parser(one, f"a part of {where}") for one in arguments if one not in (..., ())]
-        part = parts[0] if parts else self._any
-
-        def parse(value: Any) -> Any:
-            if type(value) is not list or (is_fixed and len(value) != len(parts)):
-                raise _mismatch(annotation, where, value)
-            return cls([parse(one) for parse, one in zip(parts, value, strict=True)] if is_fixed else map(part, value))
-
-        return parse
+        refuse = functools.partial(_refuse, annotation, where)
+        return Plan.sequence(cls, parts if is_fixed else parts[:1] or [self._any], is_fixed, refuse)
 
     def _map(self, annotation: Any, where: str) -> Parse:
         cls, arguments = typing.get_origin(annotation) or annotation, typing.get_args(annotation)
@@ -308,21 +305,19 @@ class Parser:
                 except (TypeError, ValueError):
                     raise error from None
 
-        def parse(value: Any) -> Any:
-            if type(value) is dict:
-                entries = {name if has_names else of_name(name): part(one) for name, one in value.items()}
-            elif not has_names and type(value) is list and all(type(one) is list and len(one) == 2 for one in value):
-                entries = {key(name): part(one) for name, one in value}
-            else:
-                raise _mismatch(annotation, where, value)
-            if cls is defaultdict:
-                return defaultdict(factory if factory in (int, float, Decimal, str, list, set, dict, Counter) else None, entries)
-            return cls(entries) if cls in (Counter, OrderedDict) else entries
+        finish: Any = cls if cls in (Counter, OrderedDict) else None
+        if cls is defaultdict:
+            finish = functools.partial(cls, factory if factory in (int, float, Decimal, str, list, set, dict, Counter) else None)
 
-        return parse
+        def of_pairs(value: Any) -> Any:
+            if has_names or type(value) is not list or not all(type(one) is list and len(one) == 2 for one in value):
+                _refuse(annotation, where, value)
+            return (finish or dict)({key(name): part(one) for name, one in value})
+
+        return Plan.entries({}, of_pairs, key=None if has_names else of_name, others=part, finish=finish)
 
     def _fields(self, annotation: Any) -> dict[str, Parse]:
-        """A class can contain itself, so the result may be filled only later."""
+        """A class can contain itself. The result for the inner one is filled only later."""
         if (parsers := next((found for known, found in self._classes if known == annotation), None)) is not None:
             return parsers
         cls, parsers = typing.get_origin(annotation) or annotation, {}
@@ -339,39 +334,43 @@ class Parser:
         self._inside.pop()
         return parsers
 
+    def _later(self, make: Callable[[Any, str], Parse], annotation: Any, where: str) -> Parse | None:
+        """Returns the parser of a class inside itself, which is planned when a value needs it."""
+        plan = functools.cache(lambda: make(annotation, where))
+        return (lambda value: plan()(value)) if annotation in self._inside else None
+
     def _typed_dict(self, annotation: Any, where: str) -> Parse:
         """Keys that the class lacks are kept."""
+        if later := self._later(self._typed_dict, annotation, where):
+            return later
         parsers, required = self._fields(annotation), _types.required_keys(typing.get_origin(annotation) or annotation)
 
-        def parse(value: Any) -> Any:
-            if type(value) is not dict:
-                raise _mismatch(annotation, where, value)
-            if missing := required - value.keys():
+        def complete(entries: dict[str, Any]) -> dict[str, Any]:
+            if missing := required - entries.keys():
                 raise TypeError(f"{where} lacks the key {min(missing)!r} of {_types.describe(annotation)}")
-            return {name: parsers.get(name, self._any)(one) for name, one in value.items()}
+            return entries
 
-        return parse
+        return Plan.entries(parsers, functools.partial(_refuse, annotation, where), others=self._any, finish=complete)
 
     def _record(self, annotation: Any, where: str) -> Parse:
         """Fields that the class lacks are ignored."""
+        if later := self._later(self._record, annotation, where):
+            return later
         cls, parsers = typing.get_origin(annotation) or annotation, self._fields(annotation)
         _codec.names_of(cls)
         make = maker(cls)
 
-        def parse(value: Any) -> Any:
-            if value is None and not parsers:
-                return make({})
-            if type(value) is not dict:
-                raise _mismatch(annotation, where, value)
-            return make({name: parsers[name](one) for name, one in value.items() if name in parsers})
+        def of_other(value: Any) -> Any:
+            return make({}) if value is None and not parsers else _refuse(annotation, where, value)
 
-        return parse
+        constructor = _codec.constructor(cls, tuple(parsers)) if _only_sets(cls, list(parsers)) else None
+        return Plan.entries(parsers, of_other, finish=make, constructor=cast(_millpond.Constructor | None, constructor))
 
     def _union(self, annotation: Any, where: str) -> Parse:
         options, is_optional = _types.without_none(annotation), type(None) in typing.get_args(annotation)
         choices = [self._parser(one, where) for one in options]
         if len(choices) == 1:
-            return lambda value: None if value is None else choices[0](value)
+            return Plan.optional(choices[0])
         ranking = (basic.Ranking if self._flags.is_basic else _loss.Ranking)(options)
         ours = [one for one in options if _types.is_record(one) and not _libraries.library_of(one)]
         for one, other in itertools.combinations(ours, 2):
@@ -421,19 +420,8 @@ def _shape(annotation: Any) -> str:
 
 def _scalar(cls: Any, where: str) -> Parse:
     kinds, convert = _SCALARS.get(cls, ((str,), cls))
-
-    def parse(value: Any) -> Any:
-        if type(value) is cls:
-            return value
-        if type(value) not in kinds:
-            raise _mismatch(cls, where, value)
-        try:
-            return convert(value)
-        except (ArithmeticError, LookupError, TypeError, ValueError):
-            # The cause would quote the value.
-            raise ValueError(f"{where} must be a {cls.__name__}, but its {type(value).__name__} has another form") from None
-
-    return parse
+    refuse = functools.partial(_refuse, cls, where)
+    return Plan.scalar(cls, dict.fromkeys(kinds, convert), f"{where} must be a {cls.__name__}", refuse)
 
 
 def _in_usual_form(value: Any, wanted: list[Any]) -> Any:
@@ -451,11 +439,11 @@ def _member(cls: Any, where: str, names_first: bool) -> Parse:
 
     def parse(value: Any) -> Any:
         try:
-            return members[value] if type(value) is str and value in members else cls(value)
+            return cls(value)
         except ValueError:
             raise ValueError(f"{where} must be a {cls.__name__}, but its {type(value).__name__} names no member") from None
 
-    return parse
+    return Plan.choice(members, parse)
 
 
 def _has_own_validate(cls: Any) -> bool:
@@ -487,6 +475,15 @@ def _has_code(annotation: Any) -> bool:
     return hasattr(cls, "__post_init__") or any(file != "<string>" for file in files)
 
 
+def _only_sets(cls: Any, fields: list[str]) -> bool:
+    """Returns whether calling a class with these arguments does nothing but set its fields."""
+    is_tuple = issubclass(cls, tuple)
+    is_plain = type(cls) is type and (is_tuple or (dataclasses.is_dataclass(cls) and cls.__new__ is object.__new__))
+    if not is_plain or _has_code(cls) or tuple(fields) != _codec.fields_of(cls):
+        return False
+    return is_tuple or sorted(inspect.signature(cls).parameters) == sorted(fields)
+
+
 def _literal(annotation: Any, where: str) -> Parse:
     options = typing.get_args(annotation)
     forms = [(one.name if isinstance(one, enum.Enum) else list(one) if type(one) is bytes else one, one) for one in options]
@@ -496,6 +493,6 @@ def _literal(annotation: Any, where: str) -> Parse:
         for form, one in forms:
             if type(value) is type(form) and value == form:
                 return one
-        raise _mismatch(annotation, where, value)
+        _refuse(annotation, where, value)
 
-    return parse
+    return Plan.choice({form: one for form, one in reversed(forms) if type(form) is str}, parse)

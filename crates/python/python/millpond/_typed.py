@@ -13,6 +13,7 @@ from typing import Any
 from uuid import UUID
 
 from millpond import _libraries, _omitted, _parse, _rows, _types
+from millpond._millpond import Plan
 from millpond._parse import Parse
 from millpond.errors import ConfigurationError, _Document, _Malformed, _Partial, _Twofold
 from millpond.legacy.releases import NEW, Flags
@@ -139,7 +140,9 @@ class Values(_parse.Parser):
         parse = super()._parser(annotation, where)
         if not isinstance(annotation, type) or (conversions := _CONVERSIONS.get(annotation)) is None:
             return parse
-        return lambda value: parse(conversions[type(value)](value) if type(value) in conversions else value)
+        return Plan.scalar(
+            annotation, {}, "", lambda value: parse(conversions[type(value)](value) if type(value) in conversions else value)
+        )
 
     def _union(self, annotation: Any, where: str) -> Parse:
         known = len(self.warnings)

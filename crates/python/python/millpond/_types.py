@@ -20,6 +20,7 @@ Duration = float | timedelta
 """Seconds, or a `timedelta`."""
 
 UNIONS = (typing.Union, types.UnionType)
+_EPOCH, _MILLISECOND = datetime.fromisoformat("1970-01-01T00:00+00:00"), timedelta(milliseconds=1)
 # By name, because `typing_extensions` has its own, and Python 3.10 lacks some.
 _QUALIFIERS = ("Final", "Required", "NotRequired", "ReadOnly")
 
@@ -49,7 +50,7 @@ def epoch_ms(moment: datetime | int) -> int:
     if isinstance(moment, datetime):
         if moment.tzinfo is None:
             raise ValueError("a datetime has no time zone, so it would be another time on another machine")
-        moment = (moment - datetime.fromisoformat("1970-01-01T00:00+00:00")) // timedelta(milliseconds=1)
+        moment = (moment - _EPOCH) // _MILLISECOND
     if not isinstance(moment, int) or not 0 <= moment < 2**63:
         found = "out of that range" if isinstance(moment, int) else f"of the type {type(moment).__name__}"
         raise ValueError(f"a time must be a datetime, or an int of milliseconds since 1970, but it is {found}")

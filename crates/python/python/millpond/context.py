@@ -213,7 +213,7 @@ class StreamingContext:
         node.arguments |= parser.current.arguments()
         skips = format != "json" and source._arguments["skip_malformed"] and not node.key_type
         kind = "parse_or_skip" if skips else "parse_values" if node.key_type else "parse"
-        parsed = stream._step(kind, parser.parse)
+        parsed = stream._step(kind, parser.read)
         parsed.row_type = _row_type(source, record_type)
         parsed.routes = (route,) if route else ()
         return DStream(self._plan, parsed)

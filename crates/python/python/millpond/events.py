@@ -216,7 +216,7 @@ class EventStream(Calling, Generic[T]):
         self: EventStream[tuple[K, V]], name: str, function: Callable[[K, V | None, State[S]], U | None]
     ) -> EventStream[U]:
         """Calls `function(key, value, state)` for each record and each timer, and returns the results that are not None."""
-        return self._then("map_with_state", name=name, function=_functions.with_state(checked(function, "map_with_state")))
+        return self._then("map_with_state", name=name, **_functions.with_state(function))
 
     def schema(
         self, version: int, migrate: Callable[[Any], Any], *, records: Callable[[Any], Any] | None = None

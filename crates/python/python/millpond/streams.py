@@ -500,17 +500,18 @@ class DStream(Outside[T], Collecting[T], Generic[T]):
         A key without records for `timeout` gets a last call without a value, and is removed. With `timers`, `State.set_timer` asks
         for such calls instead.
         """
-        call = _functions.with_state(checked(function, "map_with_state"))
+        call = _functions.with_state(function)
+        if _codec.PICKLED:
+            call |= {"function": _held.holding(function), "may_hold": True}
         state_type = _states.declared_type(_functions.state_annotation(function))
         results = self._by_key(
             "map_with_state",
             key_type,
             name=name,
-            function=_held.holding(call) if _codec.PICKLED else call,
-            may_hold=bool(_codec.PICKLED),
             timeout=milliseconds(timeout, "timeout"),
             timers=timers,
             state_type=state_type,
+            **call,
         )
         results._node.key_type = None
         return results
