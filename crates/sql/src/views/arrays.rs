@@ -52,9 +52,12 @@ fn carrier(of: &DataType) -> Result<DataType> {
     })
 }
 
+pub(super) fn to_carrier(column: &ArrayRef) -> Result<ArrayRef> {
+    cast(column, &carrier(column.data_type())?)
+}
+
 pub(super) fn to_rows<'a>(columns: impl IntoIterator<Item = &'a ArrayRef>, count: usize) -> Result<Vec<Row>> {
-    let columns = columns.into_iter().map(|column| cast(column, &carrier(column.data_type())?));
-    let columns = columns.collect::<Result<Vec<_>>>()?;
+    let columns = columns.into_iter().map(to_carrier).collect::<Result<Vec<_>>>()?;
     let texts = Vec::from_iter(columns.iter().filter_map(|column| column.as_binary_opt::<i32>()));
     let room = |at| CELL_BYTES * columns.len() + texts.iter().map(|text| text.value(at).len()).sum::<usize>();
     let mut rows = Vec::from_iter((0..count).map(|at| Row::with_capacity(room(at))));
@@ -85,11 +88,9 @@ fn append(column: &ArrayRef, rows: &mut [Row]) -> Result<()> {
             Err(_) => row.push_number(&i128::from(value).to_be_bytes()),
         }),
         DataType::Decimal128(..) => {
-            each(rows, column.as_primitive::<Decimal128Type>(), |row, value| row.push_number(&value.to_be_bytes()))
+            each(rows, column.as_primitive::<Decimal128Type>(), |row, value| row.push_wide(i256::from_i128(value)))
         }
-        DataType::Decimal256(..) => {
-            each(rows, column.as_primitive::<Decimal256Type>(), |row, value| row.push_number(&value.to_be_bytes()))
-        }
+        DataType::Decimal256(..) => each(rows, column.as_primitive::<Decimal256Type>(), Row::push_wide),
         DataType::Float64 => each(rows, column.as_primitive::<Float64Type>(), Row::push_float),
         DataType::Binary => each(rows, column.as_binary::<i32>(), Row::push_bytes),
         DataType::List(_) => {

@@ -11,8 +11,14 @@ use millpond::event::EventStream;
 use millpond::{DStream, Error};
 
 use super::arrays;
+use super::keys::summary::summarize;
+use super::keys::totals::Groups;
 use super::row::{Change, Row};
 use crate::engine::{external, failed};
+
+/// Chunks are joined until they take this much memory, or have 8,192 rows.
+const JOINED_BYTES: usize = 1 << 20;
+const ROW_WEIGHT: usize = JOINED_BYTES / 8192;
 
 /// Changes as columns. It is public for the Python package.
 #[doc(hidden)]
@@ -27,6 +33,11 @@ impl Chunk {
     pub(super) fn of(schema: &SchemaRef, changes: &[Change]) -> Result<Chunk> {
         let rows = arrays::to_batch(schema, changes.iter().map(|(row, _)| &**row))?;
         Ok(Chunk { rows, weights: changes.iter().map(|(_, weight)| *weight).collect() })
+    }
+
+    fn join(chunks: Vec<Chunk>) -> Result<Chunk> {
+        let rows = concat_batches(chunks[0].rows.schema_ref(), chunks.iter().map(|chunk| &chunk.rows))?;
+        Ok(Chunk { rows, weights: chunks.into_iter().flat_map(|chunk| chunk.weights).collect() })
     }
 
     pub(super) fn take(&self, positions: impl Iterator<Item = usize>) -> Result<Chunk> {
@@ -106,6 +117,15 @@ impl<'g> Edge<'g> {
         self.step(Box::new(f))
     }
 
+    /// Like [`map`](Self::map), and joins the results. An expression costs microseconds for each chunk, however short that is.
+    pub(super) fn map_and_join(self, f: impl Fn(Chunk) -> Result<Chunk> + Send + Sync + 'static) -> Self {
+        let Edge::Plain(chunks) = self else { return self.map(f) };
+        let weigh: fn(&Chunk) -> usize = |chunk| chunk.rows.get_array_memory_size() + ROW_WEIGHT * chunk.weights.len();
+        Edge::Plain(chunks.try_map_runs((weigh, JOINED_BYTES), move |chunks| {
+            chunks.into_iter().map(&f).collect::<Result<_>>().and_then(Chunk::join).map_err(failed)
+        }))
+    }
+
     fn step(self, f: Box<dyn Fn(Chunk) -> Result<Chunk> + Send + Sync>) -> Self {
         match self {
             Edge::Plain(chunks) => Edge::Plain(chunks.try_map(move |chunk| f(chunk).map_err(failed))),
@@ -161,10 +181,16 @@ pub(super) struct Split {
     pub(super) row: Vec<usize>,
     /// Precedes the row in a join.
     pub(super) side: Option<u8>,
+    /// The aggregate whose arguments the row has, if one change for each key is enough.
+    pub(super) summarized: Option<Arc<Groups>>,
 }
 
 impl Split {
     pub(super) fn apply(&self, chunk: Chunk) -> Result<Vec<Keyed>> {
+        if let Some(groups) = &self.summarized {
+            let arguments = Vec::from_iter(self.row.iter().map(|at| chunk.rows.column(*at)));
+            return summarize(groups, &chunk.to_rows(&self.key)?, &arguments, &chunk.weights);
+        }
         let mut rows = chunk.to_rows(&self.row)?;
         if let Some(side) = self.side {
             rows.iter_mut().for_each(|row| row.0.insert(0, side));

@@ -13,13 +13,13 @@ use smallvec::SmallVec;
 /// The version of this layout, and of everything else that views store.
 pub(super) const VERSION: u32 = 1;
 
-const END: u8 = 0;
+pub(super) const END: u8 = 0;
 pub(super) const NULL: u8 = 1;
 /// A number that is not negative adds the count of its bytes to this, and a negative one subtracts one more.
 const ZERO: u8 = 0x40;
 const BYTES: u8 = 0x70;
 /// Begins the cells of a list, a map or a struct.
-const NESTED: u8 = 0x71;
+pub(super) const NESTED: u8 = 0x71;
 /// Stands for null among these cells in a [`sortable`] one.
 const NESTED_NULL: u8 = 0x72;
 /// Precedes the successor of the bytes 0 and 1.
@@ -51,10 +51,17 @@ impl Row {
         self.0.extend_from_slice(bytes);
     }
 
+    #[inline]
     pub(super) fn push_integer(&mut self, number: i64) {
-        let length = 8 - (number ^ (number >> 63)).leading_zeros() as u8 / 8;
-        self.0.push(if number < 0 { ZERO - 1 - length } else { ZERO + length });
-        self.0.extend((0..length).rev().map(|at| (number >> (8 * at)) as u8));
+        with_integer(number, |cell| self.0.extend_from_slice(cell));
+    }
+
+    #[inline]
+    pub(super) fn push_wide(&mut self, number: i256) {
+        match number.to_i128().and_then(|number| number.try_into().ok()) {
+            Some(small) => self.push_integer(small),
+            None => self.push_number(&number.to_be_bytes()),
+        }
     }
 
     /// Both zeros are one value, and so are all NaNs.
@@ -79,6 +86,16 @@ impl Row {
         self.0.extend_from_slice(bytes);
         self.0.push(END);
     }
+}
+
+/// Passes the cell of a number to a function.
+#[inline]
+pub(super) fn with_integer<T>(number: i64, read: impl FnOnce(&[u8]) -> T) -> T {
+    let (length, mut bytes) = (8 - (number ^ (number >> 63)).leading_zeros() as u8 / 8, [0; 9]);
+    bytes[1..].copy_from_slice(&number.to_be_bytes());
+    let cell = &mut bytes[8 - usize::from(length)..];
+    cell[0] = if number < 0 { ZERO - 1 - length } else { ZERO + length };
+    read(cell)
 }
 
 /// Turns the bits of a float into an integer of the same order, and back.
@@ -110,10 +127,18 @@ fn first_length(bytes: &[u8]) -> Option<usize> {
     })
 }
 
+/// Returns `None` unless the cell is a number that fits.
+#[inline]
+pub(super) fn integer(cell: &[u8]) -> Option<i64> {
+    let (&tag, digits) = cell.split_first().filter(|(tag, _)| (ZERO - 9..=ZERO + 8).contains(tag))?;
+    let number = digits.iter().fold(-i64::from(tag < ZERO), |high, byte| high << 8 | i64::from(*byte));
+    ((number < 0) == (tag < ZERO)).then_some(number)
+}
+
 #[inline]
 pub(super) fn number(cell: &[u8]) -> i256 {
-    if cell.len() <= size_of::<i64>() {
-        return cell[1..].iter().fold(-i64::from(cell[0] < ZERO), |high, byte| high << 8 | i64::from(*byte)).into();
+    if let Some(small) = integer(cell) {
+        return small.into();
     }
     let mut bytes = [if cell[0] < ZERO { 0xFF } else { 0 }; 32];
     bytes[33 - cell.len()..].copy_from_slice(&cell[1..]);

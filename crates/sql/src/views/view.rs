@@ -272,7 +272,7 @@ impl<'g> UntypedView<'g> {
         Chunk::of(&self.schema, &[]).map_err(|error| self.at(refused(error)))?;
         let gather = (!self.flow.facts.is_gathered).then(|| format!("{}.sql-result", self.name));
         let only_appends = self.flow.facts.only_appends;
-        let rows = self.defined(Some(result)).keyed(Split { key, row, side: None });
+        let rows = self.defined(Some(result)).keyed(Split { key, row, side: None, summarized: None });
         Ok(gather.iter().fold(rows, |rows, name| rows.retracting(!only_appends).gather(name)).group_by_key())
     }
 }

@@ -1,6 +1,8 @@
 //! What the changes of a batch do to one key: to its `totals`, to the two sides of a `join`, and to its `top` rows.
 
+mod cell;
 pub(super) mod join;
+pub(super) mod summary;
 pub(super) mod top;
 pub(super) mod totals;
 
@@ -70,15 +72,21 @@ impl<V: Value> Store<V> for BTreeMap<Row, V> {
 }
 
 pub(super) fn counted(count: i64, weight: i64) -> Result<i64> {
-    match count.checked_add(weight) {
-        Some(count @ 0..) => Ok(count),
-        Some(_) => exec_err!(
+    match added(count, weight)? {
+        count @ 0.. => Ok(count),
+        _ => exec_err!(
             "a row leaves the view that has never entered it, so a function has changed, or is not deterministic. Give the view a new name, and it is computed anew"
         ),
-        None => Err(too_many_rows()),
     }
 }
 
+/// Like [`counted`], for a part of the changes, in which a row may leave before it comes.
+#[inline]
+fn added(count: i64, weight: i64) -> Result<i64> {
+    count.checked_add(weight).ok_or_else(too_many_rows)
+}
+
+#[cold]
 fn too_many_rows() -> DataFusionError {
     exec_datafusion_err!("a view has more than {} rows. Join on more columns", i64::MAX)
 }

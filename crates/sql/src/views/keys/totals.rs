@@ -1,13 +1,21 @@
 //! The aggregates of a group. Sums are exact, so a row that leaves has no trace.
 
+use std::borrow::Cow;
+use std::cmp::Ordering;
+
 use datafusion::arrow::datatypes::i256;
-use datafusion::common::exec_datafusion_err;
+use datafusion::common::{HashMap, exec_datafusion_err};
 use datafusion::error::{DataFusionError, Result};
 use millpond::Summand;
 use serde::{Deserialize, Serialize};
 
-use super::{Operator, Store, counted};
+use super::cell::Cell;
+use super::summary::{Term, for_each_term};
+use super::{Operator, Store, added, counted};
 use crate::views::row::{self, Change, NULL, Row};
+
+/// What a new result reserves for each call.
+const RESULT_BYTES: usize = 5;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
 pub(in crate::views) enum Function {
@@ -37,8 +45,8 @@ impl Call {
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 struct Total {
     values: i64,
-    /// An exact sum or an extreme. It is empty before the first value.
-    cell: Row,
+    /// An exact sum or an extreme.
+    cell: Cell,
     float: <f64 as Summand>::Total,
 }
 
@@ -48,28 +56,21 @@ pub(in crate::views) struct Totals {
     calls: Vec<Total>,
 }
 
-fn overflow() -> DataFusionError {
+#[cold]
+pub(super) fn overflow() -> DataFusionError {
     exec_datafusion_err!("a sum overflows 256 bits. Cast its argument to fewer decimal places")
 }
 
 impl Total {
-    fn add(&mut self, call: &Call, cell: &[u8], weight: i64) -> Result<()> {
-        self.values = counted(self.values, weight)?;
-        self.include(call, cell, weight)
-    }
-
-    fn include(&mut self, call: &Call, cell: &[u8], weight: i64) -> Result<()> {
-        if call.is_extreme() {
-            if self.cell.is_empty() || (*cell < *self.cell) == (call.function == Function::Least) {
-                self.cell = Row::of(&[cell]);
-            }
-        } else if call.is_float {
-            self.float = f64::add_to(std::mem::take(&mut self.float), row::float(cell), weight);
-        } else if call.function != Function::Count {
-            let before = if self.cell.is_empty() { i256::ZERO } else { row::number(&self.cell) };
-            let sum = row::number(cell).checked_mul(weight.into()).and_then(|more| more.checked_add(before));
-            self.cell.0.clear();
-            self.cell.push_number(&sum.ok_or_else(overflow)?.to_be_bytes());
+    #[inline]
+    fn add(&mut self, call: &Call, Term { cell, values, times }: Term<'_>) -> Result<()> {
+        self.values = added(self.values, values)?;
+        match call.function {
+            Function::Count => {}
+            Function::Least => self.cell.extend(cell, Ordering::Less),
+            Function::Greatest => self.cell.extend(cell, Ordering::Greater),
+            _ if call.is_float => self.float = f64::add_to(std::mem::take(&mut self.float), row::float(cell), times),
+            _ => self.cell.add(cell, times).ok_or_else(overflow)?,
         }
         Ok(())
     }
@@ -79,18 +80,26 @@ impl Total {
         match call.function {
             Function::Count => out.push_integer(self.values),
             _ if self.values == 0 => out.0.push(NULL),
-            _ if call.is_extreme() => out.0.extend_from_slice(&self.cell),
-            _ if call.is_float => out.push_float(f64::of_total(&self.float).ok_or_else(overflow)? / divisor as f64),
+            _ if call.is_float && !call.is_extreme() => {
+                out.push_float(f64::of_total(&self.float).ok_or_else(overflow)? / divisor as f64);
+            }
+            _ if call.is_extreme() || (divisor, call.more_places) == (1, 0) => {
+                self.cell.with_bytes(|cell| out.0.extend_from_slice(cell));
+            }
             _ => {
-                let sum = row::number(&self.cell).checked_mul(i256::from(10).wrapping_pow(call.more_places));
-                out.push_number(&(sum.ok_or_else(overflow)? / i256::from(divisor)).to_be_bytes());
+                let sum = self.cell.number().checked_mul(i256::from(10).wrapping_pow(call.more_places));
+                out.push_wide(sum.ok_or_else(overflow)? / i256::from(divisor));
             }
         }
         Ok(())
     }
 }
 
-/// A change has the argument of each call. A result has the key and the result of each call.
+/// How often each value of a call that [counts](Groups::counts) has come, less how often it has left.
+type Occurrences<'r> = HashMap<(usize, Cow<'r, [u8]>), i64>;
+
+/// A change has the argument of each call, or is a [summary](super::summary). A result has the key and the result of each call.
+#[derive(Clone)]
 pub(in crate::views) struct Groups {
     pub(in crate::views) calls: Vec<Call>,
     pub(in crate::views) only_appends: bool,
@@ -98,7 +107,7 @@ pub(in crate::views) struct Groups {
 
 impl Groups {
     /// Returns whether a call needs to know how often each value occurs.
-    fn counts(&self, call: &Call) -> bool {
+    pub(super) fn counts(&self, call: &Call) -> bool {
         if call.is_extreme() { !self.only_appends } else { call.is_distinct }
     }
 
@@ -111,31 +120,47 @@ impl Groups {
         Totals { rows: 0, calls: vec![Total::default(); self.calls.len()] }
     }
 
-    /// The store has each counted value after the number of its call.
-    pub(in crate::views) fn add(
-        &self,
-        totals: &mut Totals,
-        (row, weight): &Change,
-        store: &mut impl Store<Totals>,
-    ) -> Result<()> {
-        totals.rows = counted(totals.rows, *weight)?;
-        for (((number, call), total), cell) in (0_u16..).zip(&self.calls).zip(&mut totals.calls).zip(row::cells(row)) {
-            if cell == [NULL] {
-                continue;
+    /// Adds a change, unless a call [needs a collection](Self::needs_collection).
+    pub(in crate::views) fn add(&self, totals: &mut Totals, change: &Change) -> Result<()> {
+        self.add_with(totals, change, &mut Occurrences::default())
+    }
+
+    fn add_with<'r>(&self, totals: &mut Totals, change: &'r Change, occurrences: &mut Occurrences<'r>) -> Result<()> {
+        totals.rows = added(totals.rows, change.1)?;
+        for_each_term(change, |number, term| {
+            let call = &self.calls[number];
+            let cell = if call.is_extreme() { row::sortable(term.cell) } else { term.cell.into() };
+            if !self.counts(call) {
+                return totals.calls[number].add(call, Term { cell: &cell, ..term });
             }
-            let mut weight = *weight;
-            let cell = &*if call.is_extreme() { row::sortable(cell) } else { cell.into() };
-            if self.counts(call) {
-                let entry = Row::of(&[&number.to_be_bytes(), cell]);
+            let count = occurrences.entry((number, cell)).or_default();
+            added(*count, term.values).map(|sum| *count = sum)
+        })
+    }
+
+    /// Brings the store up to date, which has each counted value after the number of its call. A total has each of its values once.
+    fn count(&self, totals: &mut Totals, occurrences: Occurrences<'_>, store: &mut impl Store<Totals>) -> Result<()> {
+        let mut occurrences = Vec::from_iter(occurrences.into_iter().filter(|(_, weight)| *weight != 0));
+        occurrences.sort_unstable();
+        for of_call in occurrences.chunk_by(|(one, _), (other, _)| one.0 == other.0) {
+            let number = of_call[0].0.0;
+            let (call, total, prefix) = (&self.calls[number], &mut totals.calls[number], (number as u16).to_be_bytes());
+            for ((_, cell), weight) in of_call {
+                let entry = Row::of(&[&prefix, cell]);
                 let before = store.read(&entry).map_or(0, |value| value.rows);
                 // A value that cannot leave needs no count.
-                let rows = if self.only_appends { 1 } else { counted(before, weight)? };
+                let rows = if self.only_appends { 1 } else { counted(before, *weight)? };
                 if rows != before {
                     store.write(entry, (rows > 0).then(|| Totals { rows, calls: Vec::new() }));
+                    let values = rows.signum() - before.signum();
+                    total.add(call, Term { cell, values, times: values })?;
                 }
-                weight = rows.signum() - before.signum();
             }
-            total.add(call, cell, weight)?;
+            if call.is_extreme() {
+                let mut values = store.starting_with(&prefix);
+                let extreme = if call.function == Function::Least { values.next() } else { values.next_back() };
+                total.cell = extreme.map(|(entry, _)| Cell::of(&entry[prefix.len()..])).unwrap_or_default();
+            }
         }
         Ok(())
     }
@@ -143,46 +168,42 @@ impl Groups {
     /// Combines two parts of a window.
     pub(in crate::views) fn merge(&self, mut totals: Totals, others: Totals) -> Result<Totals> {
         totals.rows += others.rows;
-        for ((call, total), other) in self.calls.iter().zip(&mut totals.calls).zip(others.calls) {
-            total.values += other.values;
-            other.float.into_iter().for_each(|(place, amount)| *total.float.entry(place).or_default() += amount);
-            if !other.cell.is_empty() {
-                total.include(call, &other.cell, 1)?;
+        for ((call, total), Total { values, cell, float }) in self.calls.iter().zip(&mut totals.calls).zip(others.calls)
+        {
+            float.into_iter().for_each(|(place, amount)| *total.float.entry(place).or_default() += amount);
+            match cell {
+                Cell::Empty => total.values += values,
+                cell => cell.with_bytes(|cell| total.add(call, Term { cell, values, times: 1 }))?,
             }
         }
         Ok(totals)
     }
 
-    pub(in crate::views) fn result(&self, mut key: Row, totals: &Totals) -> Result<Row> {
-        self.calls.iter().zip(&totals.calls).try_for_each(|(call, total)| total.push_result(call, &mut key))?;
-        Ok(key)
+    pub(in crate::views) fn result(&self, key: &[u8], totals: &Totals) -> Result<Row> {
+        let mut row = Row::with_capacity(key.len() + RESULT_BYTES * self.calls.len());
+        row.0.extend_from_slice(key);
+        self.calls.iter().zip(&totals.calls).try_for_each(|(call, total)| total.push_result(call, &mut row))?;
+        Ok(row)
     }
 
     /// Returns the new state of a group, and the changes of its result.
     pub(in crate::views) fn update(
         &self,
         key: &Row,
-        changes: Vec<Change>,
+        changes: &[Change],
         before: Option<Totals>,
         store: &mut impl Store<Totals>,
-    ) -> Result<(Option<Totals>, Vec<Change>)> {
-        let result =
-            |totals: &Option<Totals>| totals.as_ref().map(|totals| self.result(key.clone(), totals)).transpose();
+    ) -> Result<(Option<Totals>, [Option<Change>; 2])> {
+        let result = |totals: &Option<Totals>| totals.as_ref().map(|totals| self.result(key, totals)).transpose();
         let (old, mut totals) = (result(&before)?, before.unwrap_or_else(|| self.zero()));
-        let changes = if self.only_appends { changes } else { row::net(changes) };
-        changes.iter().try_for_each(|change| self.add(&mut totals, change, store))?;
-        for ((number, call), total) in (0_u16..).zip(&self.calls).zip(&mut totals.calls) {
-            if call.is_extreme() && self.counts(call) {
-                let prefix = number.to_be_bytes();
-                let mut values = store.starting_with(&prefix);
-                let extreme = if call.function == Function::Least { values.next() } else { values.next_back() };
-                total.cell = extreme.map(|(entry, _)| Row::of(&[&entry[prefix.len()..]])).unwrap_or_default();
-            }
-        }
+        let mut occurrences = Occurrences::default();
+        changes.iter().try_for_each(|change| self.add_with(&mut totals, change, &mut occurrences))?;
+        self.count(&mut totals, occurrences, store)?;
+        counted(0, totals.calls.iter().map(|total| total.values).fold(totals.rows, i64::min))?;
         // A total without `group by` keeps its row.
         let after = Some(totals).filter(|totals| totals.rows > 0 || key.is_empty());
         let new = result(&after)?;
-        Ok((after, row::net(old.zip(Some(-1)).into_iter().chain(new.zip(Some(1))).collect())))
+        Ok((after, if old == new { [None, None] } else { [old.zip(Some(-1)), new.zip(Some(1))] }))
     }
 }
 
@@ -190,8 +211,8 @@ impl Operator for Groups {
     type Entry = Totals;
 
     fn apply(&self, key: &Row, changes: Vec<Change>, store: &mut impl Store<Totals>) -> Result<Vec<Change>> {
-        let (after, changes) = self.update(key, changes, store.read(&Row::default()), store)?;
+        let (after, changes) = self.update(key, &changes, store.read(&Row::default()), store)?;
         store.write(Row::default(), after);
-        Ok(changes)
+        Ok(changes.into_iter().flatten().collect())
     }
 }

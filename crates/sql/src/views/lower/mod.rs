@@ -77,10 +77,17 @@ impl<'g> Lowering<'_, 'g> {
             Step::Scan { input, columns, .. } => {
                 let (edge, facts) = self.inputs[*input].pop().expect("each scan has a handle");
                 self.read.extend((0..columns.len()).filter(|at| needed.contains(&columns[*at])).map(|at| (*input, at)));
-                self.project(
-                    Flow { edge, columns: columns.clone(), facts },
-                    needed.iter().map(|id| (*id, column(*id))).collect(),
-                )
+                let (flow, columns) =
+                    (Flow { edge, columns: columns.clone(), facts }, Vec::from_iter(needed.iter().copied()));
+                let (positions, schema) = (flow.positions(&columns), self.columns.schema(&columns));
+                let edge = flow.edge.map_and_join(move |Chunk { rows, weights }| {
+                    let values = positions
+                        .iter()
+                        .zip(schema.fields())
+                        .map(|(at, field)| arrays::cast(rows.column(*at), field.data_type()));
+                    Ok(Chunk { rows: arrays::batch(&schema, values.collect::<Result<_>>()?, weights.len())?, weights })
+                });
+                Ok(Flow { edge, columns, facts: flow.facts })
             }
             Step::Compute(computed) => {
                 let value = |id: &Id| computed.iter().find(|(own, _)| own == id).cloned().unwrap_or((*id, column(*id)));

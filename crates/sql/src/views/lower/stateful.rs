@@ -1,6 +1,7 @@
 //! Aggregates, joins and the first rows of partitions, on keyed state and collections.
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 
 use datafusion::arrow::array::{AsArray, RecordBatch};
 use datafusion::common::plan_err;
@@ -84,7 +85,12 @@ impl<'g> Lowering<'_, 'g> {
         let (is_join, only_appends) = (inputs.len() > 1, inputs.iter().all(|input| input.0.facts.only_appends));
         let mut stage = Stage { name, inputs: Vec::new(), only_appends, is_windowed, facts };
         for (side, (flow, key, row)) in (0..).zip(inputs) {
-            let split = Split { key: flow.positions(key), row: flow.positions(row), side: is_join.then_some(side) };
+            let split = Split {
+                key: flow.positions(key),
+                row: flow.positions(row),
+                side: is_join.then_some(side),
+                summarized: None,
+            };
             // A type that cannot be stored is refused now.
             split.apply(Chunk {
                 rows: RecordBatch::new_empty(self.columns.schema(&flow.columns)),
@@ -134,6 +140,7 @@ impl<'g> Lowering<'_, 'g> {
         if stage.is_windowed {
             return self.run(stage, groups, columns);
         }
+        stage.inputs[0].1.summarized = Some(Arc::new(groups.clone()));
         let rows = if keys.is_empty() { stage.by_key().beginning_with(Keyed::default()) } else { stage.by_key() };
         let changes = if groups.needs_collection() {
             with_collection(rows, &stage.name, groups)
@@ -220,12 +227,13 @@ fn with_collection<'g, O: Operator>(rows: DStream<'g, Keyed>, name: &str, operat
 
 fn with_totals<'g>(rows: DStream<'g, Keyed>, name: &str, groups: Groups) -> DStream<'g, Change> {
     let changes = rows.group_by_key().map_with_state(name, move |_, key, changes, state: &mut State<'_, Totals>| {
-        let (totals, changes) = or_fail(groups.update(key, changes?, state.get().cloned(), &mut BTreeMap::new()));
+        let (changes, before) = (changes?, state.get_mut().map(std::mem::take));
+        let (totals, changes) = or_fail(groups.update(key, &changes, before, &mut BTreeMap::new()));
         match totals {
             Some(totals) => state.update(totals),
             None => state.remove(),
         }
         Some(changes)
     });
-    changes.hidden().flat_map(|changes| changes)
+    changes.hidden().flat_map(|changes| changes.into_iter().flatten())
 }

@@ -142,13 +142,12 @@ impl<'g> Lowering<'_, 'g> {
         let (windows, stage) = self.windows(input, window, &groups.calls, Some(key), arguments)?;
         let groups = Arc::new(groups);
         let (adding, merging) = (groups.clone(), groups.clone());
-        let add =
-            move |mut totals, row| or_fail(adding.add(&mut totals, &(row, 1), &mut BTreeMap::new()).map(|()| totals));
+        let add = move |mut totals, row| or_fail(adding.add(&mut totals, &(row, 1)).map(|()| totals));
         let totals =
             windows.fold(&stage.name, groups.zero(), add, move |one, other| or_fail(merging.merge(one, other)));
         let rows = totals
             .hidden()
-            .map(move |((key, window), totals)| or_fail(groups.result(with_bounds(window, &key), &totals)));
+            .map(move |((key, window), totals)| or_fail(groups.result(&with_bounds(window, &key), &totals)));
         Ok(self.timed(rows, [&window.bounds, key, results].concat(), stage.facts))
     }
 
