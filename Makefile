@@ -157,6 +157,15 @@ bench-views: setup-prebuilt+kafka ## Nexmark as views of SQL, beside Flink; ARGS
 	cp crates/sql/Cargo.lock benches/views
 	$(CARGO) run --release --manifest-path benches/views/Cargo.toml --target-dir "$${CARGO_TARGET_DIR:-target}/views" -- --flink benches/flink/run $(ARGS)
 
+bench-wide: wheel ## every operator, source and sink from Rust, SQL and Python, beside plain loops; ARGS="large fold_state"
+	$(LINT) $(CARGO) build --workspace --all-features --bin test_server
+	$(CARGO) run --release -p millpond-benches --bin bench-wide -- $(ARGS)
+	$(MAKE) bench-views ARGS="wide $(ARGS)"
+	target=$${CARGO_TARGET_DIR:-target} && python3 -m venv "$$target/python" && \
+		"$$target/python/bin/pip" install --quiet --requirement crates/python/requirements.txt && \
+		"$$target/python/bin/pip" install --quiet --force-reinstall "$$target"/wheels/*.whl && \
+		"$$target/python/bin/python" crates/python/benches/wide.py $(ARGS)
+
 bench-service: setup-prebuilt+kafka ## requests, silence, starts and backlogs; ARGS="requests 1 64"
 	$(CARGO) run --release -p millpond-benches --bin bench-service -- $(ARGS)
 

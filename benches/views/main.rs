@@ -4,9 +4,14 @@
 mod compare;
 #[path = "../nexmark/events.rs"]
 mod events;
+#[path = "../wide/floors.rs"]
+#[expect(dead_code, reason = "SQL has fewer rows")]
+mod floors;
 mod growth;
 #[path = "../nexmark/model.rs"]
 mod model;
+#[path = "../wide/orders.rs"]
+mod orders;
 #[path = "../nexmark/output.rs"]
 mod output;
 #[path = "../nexmark/peers.rs"]
@@ -14,10 +19,17 @@ mod peers;
 #[path = "../nexmark/pond.rs"]
 mod pond;
 mod queries;
+#[path = "../wide/rows.rs"]
+mod rows;
+mod wide;
 
 use compare::Input;
 use millpond_benches::Failure;
 
 fn main() -> Result<(), Failure> {
-    if std::env::args().any(|argument| argument == "growth") { growth::run() } else { compare::run() }
+    match std::env::args().find(|argument| ["growth", "wide"].contains(&argument.as_str())).as_deref() {
+        Some("growth") => growth::run(),
+        Some(_) => wide::run(),
+        None => compare::run(),
+    }
 }
