@@ -111,6 +111,10 @@ impl<R: Value> Edited<R> {
     }
 
     fn find(&self, key: &[u8]) -> Option<usize> {
+        // Most batches do not change a table that is looked up.
+        if self.rows.is_empty() {
+            return None;
+        }
         self.index.find(index_hash(key), |at| self.rows[*at].0.as_bytes() == key).copied()
     }
 

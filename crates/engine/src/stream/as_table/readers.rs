@@ -138,8 +138,9 @@ impl<K: Key, V: Send + 'static, R: Value> Compute<(K, (V, Option<R>))> for Joine
         let (edited, mut state) = self.table.lock(partition);
         let (slots, oldest) = (look_up(&mut state, &buckets)?, self.table.oldest());
         let mut unmatched = 0;
-        let joined = Bucket::all_pieces(buckets).into_iter().flatten().zip(slots).map(|(record, slot)| {
-            let stored = edited.newest(&state, slot).filter(|stored| stored.generation >= oldest);
+        let joined = Bucket::all_pieces(buckets).into_iter().flatten().enumerate().map(|(position, record)| {
+            state.prefetch_after(&slots, position);
+            let stored = edited.newest(&state, slots[position]).filter(|stored| stored.generation >= oldest);
             unmatched += u64::from(stored.is_none());
             (record.key, (record.value, stored.map(|stored| stored.row.clone())))
         });
