@@ -14,7 +14,7 @@ use crate::convert::{self, Object};
 use crate::graph::compose;
 
 pub(crate) const DOCUMENT: Token<'_> = Token::Record("millpond.errors:_Document\0text");
-pub(crate) const MALFORMED: Token<'_> = Token::Record("millpond.errors:_Malformed\0value\0reason");
+const MALFORMED: Token<'_> = Token::Record("millpond.errors:_Malformed\0value\0reason");
 /// Becomes a [`Read`].
 pub(crate) const READ: Token<'_> = Token::Record("read\0name\0line\0partition\0offset\0value");
 /// Every integer with at most this many digits fits into 64 bits.

@@ -16,6 +16,8 @@ use crate::graph::{compose, list};
 use crate::sources::object_files;
 use millpond_connector::Legacy;
 
+const CELLS: Token<'_> = Token::Record("millpond.errors:_Cells\0row");
+
 pub(crate) fn source(node: &Arguments<'_>, source: &Arguments<'_>, decode: Decode) -> Result<FileSource<Datum>> {
     let files = with_options(source)?;
     if let Some(bytes) = source.optional("fixed_length")? {
@@ -102,6 +104,7 @@ struct Field {
     kind: String,
     takes_none: bool,
     has_default: bool,
+    check: Option<Py<PyAny>>,
     owner: u64,
     has_hook: bool,
 }
@@ -113,6 +116,16 @@ impl Field {
             let is_left = self.has_hook && cell.text.trim().parse::<f64>().is_err();
             if is_left { Ok(Some(cell.text.into())) } else { Err(why) }
         })
+    }
+
+    /// Returns whether the plan of the field can take what [`read`](Self::read) has returned.
+    fn is_ready(&self, value: &Datum) -> bool {
+        self.check.is_none()
+            && match (value.reader().token(), self.kind.as_str()) {
+                (Ok(Token::Text(text)), "date" | "day") => is_usual_date(text),
+                (Ok(Token::Text(_)), kind) => kind != "int",
+                (token, _) => !matches!(token, Ok(Token::Tuple(_))),
+            }
     }
 
     /// Returns `None` for the field's default.
@@ -136,6 +149,14 @@ impl Field {
             _ => with_readings(cell),
         }))
     }
+}
+
+/// Returns whether a text is a date, or a time as RFC 3339 writes it, with or without the offset.
+fn is_usual_date(text: &str) -> bool {
+    let shape = Vec::from_iter(text.bytes().map(|byte| if byte.is_ascii_digit() { b'0' } else { byte }));
+    let Some(rest) = shape.strip_prefix(b"0000-00-00T00:00:00") else { return shape == b"0000-00-00" };
+    let fraction = rest.strip_prefix(b".0").map_or(0, |more| 2 + more.iter().take_while(|byte| **byte == b'0').count());
+    matches!(&rest[fraction..], b"" | b"Z" | b"+00:00" | b"-00:00")
 }
 
 /// Returns a text that goes to the parser of its type as it is.
@@ -169,6 +190,7 @@ struct Rows {
 impl Rows {
     fn read(&self, row: Row<'_>, legacy: &Legacy) -> Result<Datum, String> {
         let mut values = Vec::with_capacity(2 * row.columns.len());
+        let mut is_ready = true;
         let mut missing = self.fields.iter().filter(|field| !field.has_default).count();
         for (place, cell) in row.cells().enumerate() {
             let named = cell.column.field.map(|field| &self.fields[field]);
@@ -176,6 +198,7 @@ impl Rows {
             if let Some(field) = named.or(self.parts.get(place)).or(self.parts.last())
                 && let Some(value) = field.read(cell, legacy).map_err(|why| cell.refuse(why))?
             {
+                is_ready &= field.is_ready(&value);
                 values.extend((!self.is_list).then(|| cell.column.name.as_str().into()));
                 values.push(value);
             }
@@ -187,7 +210,8 @@ impl Rows {
         {
             return Err(row.lacks(&field.name));
         }
-        Ok(if self.is_list { list(&values) } else { compose(Token::Map(values.len() / 2), &values) })
+        let row = if self.is_list { list(&values) } else { compose(Token::Map(values.len() / 2), &values) };
+        Ok(if is_ready { row } else { compose(CELLS, &[row]) })
     }
 }
 

@@ -13,7 +13,7 @@ use pyo3::{PyTraverseError, PyVisit};
 
 use crate::classes::Constructor;
 use crate::convert::{self, Object};
-use crate::documents::{DOCUMENT, MALFORMED, Read};
+use crate::documents::{DOCUMENT, Read};
 
 /// A value that is to be parsed once.
 enum Input<'r, 'a, 'py> {
@@ -237,7 +237,7 @@ impl Plan {
                     return input.parse(text);
                 }
                 match &input {
-                    Input::Tokens(_, reader) if (**reader).clone().token().ok() != Some(MALFORMED) => {
+                    Input::Tokens(_, reader) if !matches!((**reader).clone().token(), Ok(Token::Record(_))) => {
                         input.parse(value)
                     }
                     _ => otherwise.call1((input.object()?,)),
@@ -313,7 +313,8 @@ impl Plan {
         Ok(Plan { kind: Kind::Entries(Entries { fields, positions, key, others, finish, constructor }), otherwise })
     }
 
-    /// Parses what a source has read: a document by `value`, or by `text` if the source has kept its digits.
+    /// Parses what a source has read: a document by `value`, or by `text` if the source has kept its digits. `otherwise` gets what the
+    /// source has marked in another way.
     #[staticmethod]
     fn document(value: Py<PyAny>, text: Py<PyAny>, otherwise: Py<PyAny>) -> Self {
         Plan { kind: Kind::Document { value, text }, otherwise }

@@ -12,16 +12,16 @@ Facts = Callable[[], tuple[bool, bool]]
 class SourceParser:
     """The function that makes the records of a source."""
 
-    def __init__(self, make: Callable[[Flags], Any], is_json: bool) -> None:
-        self._make, self._is_json = make, is_json
-        self._use(flags_of(NEWEST, is_json))
+    def __init__(self, make: Callable[[Flags], Any], format: str) -> None:
+        self._make, self._is_json, self._is_planned = make, format == "json", format in ("json", "csv")
+        self._use(flags_of(NEWEST, self._is_json))
 
     def select(self, number: int, is_replay: Callable[[], bool]) -> None:
         self._use(flags_of(number, self._is_json)._replace(is_replay=is_replay))
 
     def _use(self, flags: Flags) -> None:
         self.current = parser = self._make(flags)
-        self._read: Callable[[Any], Any] = parser.document.read if self._is_json else lambda record: parser.parse(record[0])
+        self._read: Callable[[Any], Any] = parser.document.read if self._is_planned else lambda record: parser.parse(record[0])
 
     def read(self, record: Any) -> Any:
         """Takes a pair of a value and its origin."""

@@ -13,7 +13,7 @@ from decimal import Decimal
 from typing import Annotated, Any, NamedTuple
 
 from millpond import _codec, _libraries, _parse, _types
-from millpond.errors import _Malformed
+from millpond.errors import _Cells, _Malformed
 from millpond.legacy.releases import Flags
 
 _KINDS: dict[Any, str] = {
@@ -135,8 +135,10 @@ class Parser(_parse.Parser):
         return {"fields": list(self._named.values()), "parts": self._parts, "is_list": self._is_list}
 
     def parse(self, value: Any) -> Any:
+        """Gets only the rows that the plan cannot read as they are."""
         if type(value) is _Malformed:
             raise ValueError(value.reason)
+        value = value.row if type(value) is _Cells else value
         if self._is_list:
             last = len(self._parts) - 1
             return self._of_value([self._cell(self._parts[min(place, last)], cell) for place, cell in enumerate(value)])

@@ -206,7 +206,7 @@ class StreamingContext:
                 return _parse.Parser(record_type, flags=flags)
             return (_rows.Parser if format == "csv" else _objects.Parser)(record_type, flags)
 
-        parser = _opening.SourceParser(make, is_json=format == "json")
+        parser = _opening.SourceParser(make, format)
         if parser.current.warnings:
             raise TypeError(f"source {name!r}: {parser.current.warnings[0]}")
         self._parsers.append(parser)

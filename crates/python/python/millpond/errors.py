@@ -105,6 +105,12 @@ class _Document(NamedTuple):
     text: str
 
 
+class _Cells(NamedTuple):
+    """A row of CSV with a cell that has several readings, or an unusual form."""
+
+    row: Any
+
+
 class _Twofold(NamedTuple):
     """A value in its plain forms, and with the durations, documents and records that these stand for."""
 
@@ -134,7 +140,7 @@ class _RecordFailed(Exception):
 
     def __init__(self, record: object, origin: str | None = None) -> None:
         self.origin = origin
-        self.record = record.value if isinstance(record, _Malformed) else _plain(record)
+        self.record = record[0] if isinstance(record, _Malformed | _Cells) else _plain(record)
         if isinstance(record, _Document):
             self.record = record.text
             with contextlib.suppress(ValueError):  # Python limits the digits of an integer.
