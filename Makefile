@@ -122,11 +122,11 @@ compare-table-joins: setup-prebuilt+kafka ## the joins of two tables against tho
 	scripts/test-python tests/test_collections.py -k tables
 	"$${CARGO_TARGET_DIR:-target}/python/bin/python" tests/table-joins/compare.py $(or $(SEED),1)
 
-bench-python: wheel ## the Python package beside Bytewax, Quix Streams and PySpark; ARGS="--rounds 1 memory"
+bench-python: wheel ## the Python package beside Bytewax, Pathway, Quix Streams and PySpark; ARGS="--rounds 1 memory"
 	$(LINT) $(CARGO) build --workspace --all-features --bin test_server
 	$(CARGO) build --release -p millpond-benches
 	target=$${CARGO_TARGET_DIR:-$(CURDIR)/target} && python3 -m venv "$$target/peers" && \
-		"$$target/peers/bin/pip" install --quiet bytewax==0.21.1 quixstreams==3.28.1 pyspark==4.3.0 numpy && \
+		"$$target/peers/bin/pip" install --quiet bytewax==0.21.1 pathway==0.33.0 quixstreams==3.28.1 pyspark==4.3.0 numpy && \
 		python3 -m venv "$$target/python" && "$$target/python/bin/pip" install --quiet --requirement crates/python/requirements.txt && \
 		"$$target/python/bin/pip" install --quiet --force-reinstall "$$target"/wheels/*.whl && \
 		"$$target/python/bin/python" crates/python/benches/speed.py --peers "$$target/peers/bin/python" $(ARGS)

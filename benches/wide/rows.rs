@@ -47,7 +47,13 @@ pub(crate) fn run(load: Load, place: &Path, describe: impl for<'g> FnOnce(Orders
 pub(crate) fn of_operator(&(name, floor, describe): &Operator) -> (&'static str, Measure) {
     let measure = move |load, place: &Path| {
         let ours = timed(|| run(load, place, |orders| describe(orders, load)))?;
-        Ok([ours, timed(|| Ok(load).map(floor))?])
+        Ok([
+            ours,
+            timed(|| {
+                floor(load);
+                Ok(())
+            })?,
+        ])
     };
     (name, Box::new(measure))
 }

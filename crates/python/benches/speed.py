@@ -1,4 +1,4 @@
-"""Measures keyed counts beside Bytewax, Quix Streams and PySpark, alternately. `make bench-python` runs it.
+"""Measures keyed counts beside Bytewax, Pathway, Quix Streams and PySpark, alternately. `make bench-python` runs it.
 
 usage: speed.py [--records N] [--rounds N] [--peers PYTHON] [memory | kafka | models ...]
 
@@ -155,6 +155,42 @@ def quix_on_kafka(records, brokers, topic):
     return records / (time.perf_counter() - times[0])
 
 
+def bytewax_on_kafka(records, brokers, topic):
+    """One worker, without recovery and without transactions."""
+    import bytewax.operators as op
+    from bytewax.connectors.kafka import KafkaSink, KafkaSinkMessage, KafkaSource
+    from bytewax.dataflow import Dataflow
+    from bytewax.testing import run_main
+
+    flow = Dataflow("count")
+    words = op.key_on("words", op.input("in", flow, KafkaSource([brokers], [topic], tail=False)), lambda one: one.value.decode())
+    counts = op.stateful_map("counts", words, lambda count, _: ((count or 0) + 1,) * 2)
+    results = op.map("results", counts, lambda pair: KafkaSinkMessage(pair[0], str(pair[1])))
+    op.output("out", results, KafkaSink([brokers], topic_for(brokers)))
+    began = time.perf_counter()
+    run_main(flow)
+    return records / (time.perf_counter() - began)
+
+
+def pathway_on_kafka(records, kind, brokers, topic):
+    """One worker, without persistence and without transactions. It reads the topic in its static mode."""
+    import pathway as pw
+
+    @pw.reducers.stateful_many
+    def counted(count: int | None, rows: list[tuple[list[str], int]]) -> int:
+        return (count or 0) + sum(copies for _, copies in rows)
+
+    settings = {"bootstrap.servers": brokers, "group.id": uuid.uuid4().hex, "auto.offset.reset": "earliest"}
+    words = pw.io.kafka.read(
+        settings, topic, format="plaintext", mode="static", autogenerate_key=True, autocommit_duration_ms=1000
+    )
+    counts = words.groupby(words.data).reduce(words.data, n=pw.reducers.count() if kind == "built-in" else counted(words.data))
+    pw.io.kafka.write(counts, {"bootstrap.servers": brokers}, topic_for(brokers), format="json")
+    began = time.perf_counter()
+    pw.run(monitoring_level=pw.MonitoringLevel.NONE)
+    return records / (time.perf_counter() - began)
+
+
 def topic_for(brokers):
     from confluent_kafka.admin import AdminClient, NewTopic
 
@@ -176,11 +212,14 @@ def fill(brokers, records):
 
 
 def measure(python, function, *arguments):
+    """The CPU time is that of the whole process, with its imports. The first argument is the number of records."""
+    before = os.times()
     with tempfile.TemporaryDirectory() as place:
         command = [python, os.path.abspath(__file__), "--run", json.dumps([function.__name__, *arguments])]
         printed = subprocess.check_output(command, cwd=place, env=os.environ | {"PYSPARK_PYTHON": python}, timeout=900)
     kind = [argument for argument in arguments if argument in ("built-in", "function")]
-    print(function.__name__, *kind, f"{float(printed.split()[-1]):,.0f} records/s", flush=True)
+    per_cpu = arguments[0] / (sum(os.times()[2:4]) - sum(before[2:4]))
+    print(function.__name__, *kind, f"{float(printed.split()[-1]):,.0f} records/s, {per_cpu:,.0f} per CPU second", flush=True)
 
 
 def in_memory(options):
@@ -205,6 +244,9 @@ def on_kafka(options):
                 measure(sys.executable, millpond_on_kafka, options.records, kind, brokers, topic)
             if options.peers:
                 measure(options.peers, quix_on_kafka, min(options.records, PEER_RECORDS // 10), brokers, topic)
+                measure(options.peers, bytewax_on_kafka, options.records, brokers, topic)
+                for kind in ("built-in", "function"):
+                    measure(options.peers, pathway_on_kafka, options.records, kind, brokers, topic)
 
 
 def with_models(options):
