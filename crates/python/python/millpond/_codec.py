@@ -363,7 +363,7 @@ def constructor(cls: Any, fields: tuple[str, ...]) -> Decoder:
     """Like pickle, this calls no `__init__` of a dataclass: the values were checked when the object was made."""
     if issubclass(cls, tuple):
         return _millpond.Constructor(cls, tuple.__new__, fields)
-    if not dataclasses.is_dataclass(cls):
+    if not hasattr(cls, "__dataclass_fields__"):
         return _constructor_of_library(cls, fields)
     return _millpond.Constructor(cls, _details.allocator(cls), fields)
 

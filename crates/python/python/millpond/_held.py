@@ -5,7 +5,7 @@ from collections.abc import Callable
 from datetime import date, time, timedelta
 from enum import Enum
 from numbers import Number
-from typing import Any, cast
+from typing import Any
 from uuid import UUID
 
 from millpond import _codec
@@ -48,7 +48,7 @@ def holding(function: Callable[..., Any]) -> Callable[..., Any]:
     def run(key: Any, value: Any, state: State[Any], has_more: bool) -> tuple[Any, int]:
         nonlocal always_updates
         if was_held := type(held := state.get()) is _Held:
-            state._state = objects.pop(cast(_Held, held).number)
+            state._state = objects.pop(held.number)
         decoded = _mutable_parts(state.get()) if always_updates and has_more else []
         result = function(key, value, state)
         if was_held and not state._changed:

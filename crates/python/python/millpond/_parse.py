@@ -150,7 +150,7 @@ class Parser:
         self._any: Parse = Plan.any(lambda value: _plain(value) if self.needs_text or flags.is_basic else value)
         self._of_value = self._parser(annotation, where)
         self._loads: Parse = basic.loads if flags.is_basic else _libraries.loads if self.needs_text else json.loads
-        self._read_text = self._of_text or (lambda text: self._of_value(self._loads(text)))
+        self._read_text: Parse = self._of_text or (lambda text: self._of_value(self._loads(text)))
         self.document = Plan.document(self._of_value, self._read_text, self.parse)
 
     def arguments(self) -> dict[str, Any]:
