@@ -116,8 +116,8 @@ pub const KINDS: &[Kind] = &[
     kind("pond/checkpoints/manifests", ("", ".manifest"), Oldest, At::Middle, [GoesOn; 3]),
     kind("pond/checkpoints/files", ("MANIFEST-", ".meta"), Newest, At::Middle, [OlderTakesOver("MANIFEST"); 3]),
     kind("pond/checkpoints/files", ("", ".sst"), Newest, At::Middle, [OlderTakesOver(".sst"); 3]),
-    // Every checkpoint contains the oldest file.
-    kind("pond/checkpoints/files", ("", ".sst"), Oldest, At::Middle, [Refused(".sst"); 3]),
+    // Every checkpoint contains the oldest file. Its rows are at the start. Its middle can be in the filter, which a merge does not need.
+    kind("pond/checkpoints/files", ("", ".sst"), Oldest, At::Byte(20), [Refused(".sst"); 3]),
     // The open database is deleted at each start.
     kind("pond/live", ("LIVE", ""), Newest, At::Middle, [GoesOn, GoesOn, Refused("pond/live")]),
     kind("pond/live/db", ("LOG", ""), Newest, At::Middle, [GoesOn; 3]),
