@@ -106,7 +106,8 @@ fn operators() -> BTreeSet<String> {
                 .extend(implementers(&text, "Learner|Detector|Sketch").iter().map(|name| format!("{prefix}{name}")));
         }
     }
-    stateful_operators(&all).into_iter().chain(algorithms).collect()
+    // `map_with_state` only calls this one, so its fixtures cover both.
+    stateful_operators(&all).into_iter().filter(|name| name != "map_with_state_in").chain(algorithms).collect()
 }
 
 /// Returns the connectors in the crates that `millpond` depends on.
