@@ -363,9 +363,8 @@ def constructor(cls: Any, fields: tuple[str, ...]) -> Decoder:
     """Like pickle, this calls no `__init__` of a dataclass: the values were checked when the object was made."""
     if issubclass(cls, tuple):
         return _millpond.Constructor(cls, tuple.__new__, fields)
-    if not hasattr(cls, "__dataclass_fields__"):
-        return _constructor_of_library(cls, fields)
-    return _millpond.Constructor(cls, _details.allocator(cls), fields)
+    is_dataclass = bool(dataclasses.is_dataclass(cls))
+    return _millpond.Constructor(cls, _details.allocator(cls), fields) if is_dataclass else _constructor_of_library(cls, fields)
 
 
 def _or_as_stored(decode: Decoder, stored: Any) -> Any:
