@@ -1,9 +1,9 @@
 //! Encodes users' values as bytes and decodes them.
 //!
-//! The first codec is bincode 2.0.1 (pinned, because it has no successor), with variable-length integers and a limit on what a
-//! decoder may allocate. It is small and fast, but stores neither names nor types. The second codec is CBOR, for the values that
+//! The first codec is bincode, with variable-length integers. It is small and fast, but stores neither names nor types. The second codec is CBOR, for the values that
 //! need them. [`Codec`] and [`KeyCodec`] choose between the two, [`encode`] always writes bincode, and [`decode`] reads both.
 
+mod bincode;
 mod choice;
 mod decimals;
 mod document;
@@ -42,22 +42,11 @@ pub use typed::{Codec, KeyCodec};
 /// Maximum length of an encoded value: 64 MiB. Encoding a longer value fails.
 pub const VALUE_LIMIT_BYTES: usize = 64 << 20;
 
-/// Maximum number of bytes that a decoder may allocate. The decoder counts the size of the decoded type, not of its
-/// encoding: a `u128` encoded in one byte counts 16. The limit is therefore 16 times [`VALUE_LIMIT_BYTES`], so that
-/// every encoded value can be decoded.
-pub const DECODED_LIMIT_BYTES: usize = 16 * VALUE_LIMIT_BYTES;
-
 /// Identifies the codec in every stored value: bincode 2, standard configuration.
 pub const CODEC_BINCODE_2: u8 = 1;
 
 /// Identifies the second codec: CBOR, with the names of fields and variants.
 pub const CODEC_CBOR: u8 = 2;
-
-const CONFIG: bincode::config::Configuration<
-    bincode::config::LittleEndian,
-    bincode::config::Varint,
-    bincode::config::Limit<DECODED_LIMIT_BYTES>,
-> = bincode::config::standard().with_limit::<DECODED_LIMIT_BYTES>();
 
 /// Appends the bincode of `value` to `out`. Use a [`Codec`] for types that you do not know.
 ///
@@ -75,7 +64,7 @@ const CONFIG: bincode::config::Configuration<
 #[inline]
 pub fn encode<T: Serialize + ?Sized>(value: &T, out: &mut Vec<u8>) -> Result<()> {
     let start = out.len();
-    match bincode::serde::encode_into_writer(value, Appender(out), CONFIG) {
+    match value.serialize(bincode::Writer(out)) {
         Ok(()) if out.len() - start <= VALUE_LIMIT_BYTES => Ok(()),
         outcome => Err(not_encoded(std::any::type_name::<T>(), outcome.err(), out, start)),
     }
@@ -83,7 +72,7 @@ pub fn encode<T: Serialize + ?Sized>(value: &T, out: &mut Vec<u8>) -> Result<()>
 
 /// Removes what was encoded from `start` on, and returns the reason.
 #[cold]
-fn not_encoded(name: &str, source: Option<bincode::error::EncodeError>, out: &mut Vec<u8>, start: usize) -> Error {
+fn not_encoded(name: &str, source: Option<Failure>, out: &mut Vec<u8>, start: usize) -> Error {
     let length = out.len() - start;
     out.truncate(start);
     let what = match source {
@@ -103,9 +92,9 @@ fn not_encoded(name: &str, source: Option<bincode::error::EncodeError>, out: &mu
 /// ```
 #[inline]
 pub fn encode_into<T: Serialize + ?Sized, const N: usize>(value: &T, out: &mut [u8; N]) -> Option<usize> {
-    let mut place = Place { out, used: 0 };
-    match bincode::serde::encode_into_writer(value, &mut place, CONFIG) {
-        Ok(()) => Some(place.used),
+    let mut place = bincode::Place(out);
+    match value.serialize(bincode::Writer(&mut place)) {
+        Ok(()) => Some(N - place.0.len()),
         Err(_) => {
             *out = [0; N];
             None
@@ -125,10 +114,7 @@ pub fn encode_into<T: Serialize + ?Sized, const N: usize>(value: &T, out: &mut [
 /// [`ErrorKind::Program`] if the bytes are not the encoding of a `T`.
 #[inline]
 pub fn decode<T: DeserializeOwned>(bytes: &[u8]) -> Result<T> {
-    match decode_either(bytes) {
-        Ok(value) => Ok(value),
-        Err(failure) => Err(not_decoded(std::any::type_name::<T>(), &failure)),
-    }
+    decode_either(bytes).map_err(|failure| not_decoded(std::any::type_name::<T>(), &failure))
 }
 
 /// Returns whether an encoded value is in the second codec.
@@ -140,25 +126,27 @@ pub fn is_named(bytes: &[u8]) -> bool {
 #[inline]
 fn decode_either<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, Failure> {
     match after_mark(bytes) {
-        // Bytes that `encode` wrote can begin with anything.
-        Some(cbor) => match read::read(cbor) {
-            Err(failure) => decode_bincode(bytes).or(Err(failure)),
-            value => value,
-        },
-        None => match decode_bincode(bytes) {
-            Err(failure) => read::read(&with_decimals(bytes, Shape::of::<T>(), failure)?),
-            value => value,
-        },
+        Some(cbor) => decode_named(cbor, bytes),
+        None => decode_bincode(bytes).or_else(|failure| decode_with_decimals(bytes, failure)),
     }
+}
+
+/// Bytes that `encode` wrote can begin with anything.
+#[inline(never)]
+fn decode_named<T: DeserializeOwned>(cbor: &[u8], bytes: &[u8]) -> Result<T, Failure> {
+    read::read(cbor).or_else(|failure| decode_bincode(bytes).or(Err(failure)))
+}
+
+#[cold]
+fn decode_with_decimals<T: DeserializeOwned>(bytes: &[u8], failure: Failure) -> Result<T, Failure> {
+    read::read(&with_decimals(bytes, Shape::of::<T>(), failure)?)
 }
 
 #[inline]
 fn decode_bincode<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, Failure> {
-    match bincode::serde::decode_from_slice::<T, _>(bytes, CONFIG) {
-        Ok((value, used)) if used == bytes.len() => Ok(value),
-        Ok((_, used)) => Err(ends_early(used, bytes.len())),
-        Err(source) => Err(Failure::new(source)),
-    }
+    let mut rest = bincode::Reader(bytes);
+    let value = T::deserialize(&mut rest)?;
+    if rest.0.is_empty() { Ok(value) } else { Err(ends_early(bytes.len() - rest.0.len(), bytes.len())) }
 }
 
 #[cold]
@@ -195,8 +183,9 @@ fn not_decoded(name: &str, failure: &Failure) -> Error {
 /// ```
 #[inline]
 pub fn take<'a, T: Deserialize<'a>>(bytes: &mut &'a [u8]) -> Option<T> {
-    let (value, used) = bincode::serde::borrow_decode_from_slice(bytes, CONFIG).ok()?;
-    *bytes = &bytes[used..];
+    let mut rest = bincode::Reader(bytes);
+    let value = T::deserialize(&mut rest).ok()?;
+    *bytes = rest.0;
     Some(value)
 }
 
@@ -247,34 +236,6 @@ fn unfit<T>(what: &str) -> Error {
             std::any::type_name::<T>()
         ),
     )
-}
-
-/// Lets bincode append to a vector without going through `std::io::Write`.
-struct Appender<'a>(&'a mut Vec<u8>);
-
-impl bincode::enc::write::Writer for Appender<'_> {
-    #[inline]
-    fn write(&mut self, bytes: &[u8]) -> Result<(), bincode::error::EncodeError> {
-        self.0.extend_from_slice(bytes);
-        Ok(())
-    }
-}
-
-/// Lets bincode write into a fixed-size array.
-struct Place<'a, const N: usize> {
-    out: &'a mut [u8; N],
-    used: usize,
-}
-
-impl<const N: usize> bincode::enc::write::Writer for &mut Place<'_, N> {
-    #[inline]
-    fn write(&mut self, bytes: &[u8]) -> Result<(), bincode::error::EncodeError> {
-        let end = self.used + bytes.len();
-        let place = self.out.get_mut(self.used..end).ok_or(bincode::error::EncodeError::UnexpectedEnd)?;
-        place.copy_from_slice(bytes);
-        self.used = end;
-        Ok(())
-    }
 }
 
 #[cfg(test)]

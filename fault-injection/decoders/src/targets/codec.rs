@@ -68,10 +68,8 @@ pub(super) fn run(input: &[u8]) {
     }
 }
 
-/// Memory that a value may use in addition to its bytes. For a text that claims to be long, the decoder allocates
-/// zeroed, untouched memory before it notices that the input is too short. The codec documents its limit for this. For
-/// nested lists, serde allocates at most 1 MiB each.
-const ROOM_BYTES: usize = codec::DECODED_LIMIT_BYTES + (8 << 20);
+/// Memory that a value may use in addition to its bytes. For nested lists, serde allocates at most 1 MiB each.
+const ROOM_BYTES: usize = codec::VALUE_LIMIT_BYTES + (8 << 20);
 
 fn value<T: Serialize + DeserializeOwned + Debug>(bytes: &[u8]) {
     let limit = ROOM_BYTES + check::FACTOR * bytes.len();

@@ -40,7 +40,7 @@ pub(super) fn run(input: &[u8]) {
         }
     };
     // A text may allocate the length that it claims, as in the target `codec`.
-    let limit = millpond_connector::codec::DECODED_LIMIT_BYTES + (8 << 20) + check::FACTOR * bytes.len();
+    let limit = millpond_connector::codec::VALUE_LIMIT_BYTES + (8 << 20) + check::FACTOR * bytes.len();
     if let Some(file) = within(limit, &bytes, read::<Value>) {
         assert_eq!(read::<Value>(&write(&file)).expect("just written"), file);
     }

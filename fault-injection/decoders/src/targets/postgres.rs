@@ -22,7 +22,7 @@ use std::collections::VecDeque;
 use std::io::{self, Read, Write};
 use std::time::Duration;
 
-use millpond_connector::codec::DECODED_LIMIT_BYTES;
+use millpond_connector::codec::VALUE_LIMIT_BYTES;
 use millpond_connector::{Error, ErrorKind};
 use serde_json::Value as Json;
 
@@ -41,7 +41,7 @@ pub(super) fn run(input: &[u8]) {
         0 => drop(within((4 << 20) + 64 * bytes.len(), bytes, |bytes| pgoutput::parse(bytes).map(drop))),
         1 => {
             // A text may allocate the length that it claims, as in the target `codec`.
-            if let Some(position) = within(DECODED_LIMIT_BYTES + (8 << 20), bytes, Position::decode) {
+            if let Some(position) = within(VALUE_LIMIT_BYTES + (8 << 20), bytes, Position::decode) {
                 comes_back(&position, Position::decode, |position| position.encode(false).expect("it was decoded"));
             }
         }

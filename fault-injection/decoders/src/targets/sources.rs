@@ -225,7 +225,7 @@ where
     };
     // Chunks have capacity for 4096 records, and a text may allocate the length that it claims, as in the target
     // `codec`.
-    let limit = millpond_connector::codec::DECODED_LIMIT_BYTES + (1 << 20) + 4 * check::FACTOR * bytes.len();
+    let limit = millpond_connector::codec::VALUE_LIMIT_BYTES + (1 << 20) + 4 * check::FACTOR * bytes.len();
     let Some(records) = within(limit, bytes, decode) else { return };
     let mut again = encoder.layout().header();
     records.iter().for_each(|record| encoder.append(record, &mut again).expect("it was decoded"));
