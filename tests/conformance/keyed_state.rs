@@ -217,3 +217,16 @@ fn between_the_slides_of_a_window_nothing_times_out() {
     // Key 2 is in the window at 2 s, key 1 in that at 4 s. Both are older than 3 s two slides later.
     assert_eq!(at, [(5, &vec![(2, 2)]), (7, &vec![(1, 3)])]);
 }
+
+#[test]
+fn state_after_groups_gets_one_call_for_each_key_with_its_values_in_order() {
+    let input = vec![Vec::from_iter((0..5000_u32).map(|n| (n % 3, n))), vec![(1, 7)]];
+    let calls = run(input, 2, |pairs| {
+        pairs.group_by_key().map_with_state("calls", |_, key, values, calls: &mut State<'_, u32>| {
+            calls.update(calls.get().unwrap_or(&0) + 1);
+            Some((*key, *calls.get()?, values?))
+        })
+    });
+    let first = Vec::from_iter((0..3).map(|key| (key, 1, Vec::from_iter((key..5000).step_by(3)))));
+    assert_eq!(calls, [first, vec![(1, 2, vec![7])]]);
+}

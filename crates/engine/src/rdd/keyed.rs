@@ -160,22 +160,6 @@ impl<'b, K: Key, V: Send + 'static> Rdd<'b, (K, V)> {
         self.combine(label, None, |value| value, move |a, b| f(a, b), move |a, b| g(a, b))
     }
 
-    pub(crate) fn group_by_key_labelled(self, label: &Arc<str>, of_state: Option<KeyCodec>) -> Rdd<'b, (K, Vec<V>)> {
-        self.combine(
-            label,
-            of_state,
-            |value| vec![value],
-            |mut values, value| {
-                values.push(value);
-                values
-            },
-            |mut values, more| {
-                values.extend(more);
-                values
-            },
-        )
-    }
-
     /// Reduces the values of each key to one: in record order within a partition, then in partition order.
     ///
     /// ```
@@ -188,19 +172,6 @@ impl<'b, K: Key, V: Send + 'static> Rdd<'b, (K, V)> {
     pub fn reduce_by_key(self, f: impl Fn(V, V) -> V + Send + Sync + 'static) -> Self {
         let label = self.label("reduce_by_key");
         self.reduce_by_key_labelled(&label, f)
-    }
-
-    /// Collects all values of each key, in record order.
-    ///
-    /// ```
-    /// # use millpond::BatchContext;
-    /// let numbers = BatchContext::new().parallelize([(1, "x"), (2, "y"), (1, "z")], 2);
-    /// assert_eq!(numbers.group_by_key().sort_by_key().collect()?, [(1, vec!["x", "z"]), (2, vec!["y"])]);
-    /// # Ok::<(), millpond::Error>(())
-    /// ```
-    pub fn group_by_key(self) -> Rdd<'b, (K, Vec<V>)> {
-        let label = self.label("group_by_key");
-        self.group_by_key_labelled(&label, None)
     }
 }
 

@@ -10,6 +10,7 @@ mod combine;
 mod counted;
 mod exchange;
 mod fold;
+mod groups;
 mod indexed;
 mod join;
 mod keyed;
@@ -31,6 +32,7 @@ use std::marker::PhantomData;
 use std::sync::Arc;
 
 use crate::exec::{Executor, Stage, Task};
+use millpond_connector::codec::KeyCodec;
 use millpond_connector::error::Result;
 use millpond_connector::source::chunk_len;
 use millpond_connector::time::BatchTime;
@@ -40,7 +42,9 @@ pub use persist::StorageLevel;
 
 pub(crate) use bucket::Bucket;
 pub(crate) use combine::{CombineTable, combine, encoded};
+pub(crate) use exchange::AnyExchange;
 pub(crate) use exchange::Exchange;
+pub(crate) use groups::{Shuffled, shuffle_to_state};
 pub(crate) use keyed::{Keyed, KeyedExchange, shuffle};
 pub(crate) use narrow::{EachChunk, mapping, try_mapping};
 pub(crate) use persist::Persisted;
@@ -236,6 +240,11 @@ pub(crate) trait Compute<T>: Send + Sync {
 
     /// Drops the persisted partitions.
     fn unpersist(&self) {}
+
+    /// Returns the records as a boxed [`Shuffled`], if the operator can share the exchange of the state that reads it.
+    fn shuffled(&self, _label: &Arc<str>, _codec: KeyCodec) -> Option<Box<dyn std::any::Any>> {
+        None
+    }
 }
 
 /// Where an operator gets its records.
@@ -243,9 +252,9 @@ pub(crate) enum Feed<'a> {
     /// It has them itself, in this many partitions.
     Own(usize),
     Parent(&'a dyn AnyCompute),
-    Exchange(&'a Arc<exchange::AnyExchange>),
+    Exchange(&'a Arc<AnyExchange>),
     /// From an exchange, and they change its state.
-    State(&'a Arc<exchange::AnyExchange>),
+    State(&'a Arc<AnyExchange>),
 }
 
 impl Feed<'_> {

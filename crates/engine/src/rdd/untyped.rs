@@ -4,6 +4,7 @@ use std::any::Any;
 use std::marker::PhantomData;
 use std::sync::Arc;
 
+use millpond_connector::codec::KeyCodec;
 use millpond_connector::error::Result;
 
 use super::{Compute, Out};
@@ -32,6 +33,10 @@ pub(crate) trait AnyCompute: Send + Sync {
     }
 
     fn unpersist(&self) {}
+
+    fn shuffled(&self, _label: &Arc<str>, _codec: KeyCodec) -> Option<Box<dyn Any>> {
+        None
+    }
 }
 
 /// An operator with records of type `T`. That is checked for each chunk.
@@ -98,5 +103,9 @@ impl<T: 'static, C: Compute<T>> AnyCompute for Erased<C, T> {
 
     fn compute_any(&self, partition: usize, task: &Task, out: &mut AnyOut<'_>) -> Result<()> {
         self.0.compute(partition, task, &mut typed(out))
+    }
+
+    fn shuffled(&self, label: &Arc<str>, codec: KeyCodec) -> Option<Box<dyn Any>> {
+        self.0.shuffled(label, codec)
     }
 }

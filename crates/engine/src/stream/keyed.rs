@@ -95,7 +95,7 @@ impl<'g, K: Key, V: Send + 'static> DStream<'g, (K, V)> {
             values
         };
         let merge = self.has_plain_share().then(|| reducing::<K, _>(Arc::new(append)));
-        self.apply("group_by_key", |rdd, label, _| Ok(rdd.group_by_key_labelled(label, None))).combined(scope, merge)
+        self.apply("group_by_key", |rdd, label, _| Ok(rdd.groups(label))).combined(scope, merge)
     }
 
     /// Applies a function to each value and keeps the keys.

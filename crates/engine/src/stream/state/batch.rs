@@ -11,7 +11,8 @@ use super::keyed::AnyKeyed;
 use super::{AnyOperator, ComputeOnce, Gathered, KeyedState, Opened, Readable, Snapshots, Timeouts};
 use crate::exec::Task;
 use crate::rdd::{
-    AnyRdd, BoxChunk, Bucket, Compute, Key, Keyed, KeyedExchange, Rdd, RddEnv, Untyped, Value, box_chunk, shuffle,
+    AnyExchange, AnyRdd, BoxChunk, Bucket, Compute, Key, Keyed, Rdd, RddEnv, Shuffled, Untyped, Value, box_chunk,
+    shuffle_to_state,
 };
 use crate::stream::outside::DueCalls;
 use crate::stream::{BatchRun, DStream, Graph};
@@ -28,7 +29,8 @@ type Records<K, V> = Vec<Bucket<Keyed<K, V>>>;
 
 /// Data shared by the tasks of one batch.
 pub(crate) struct KeyedBatch<K, V, S: Value> {
-    pub(crate) exchange: KeyedExchange<K, V>,
+    pub(crate) exchange: Arc<AnyExchange>,
+    input: Box<dyn Shuffled<K, V>>,
     pub(crate) keyed: Arc<KeyedState<K, S>>,
     any: AnyBatch,
 }
@@ -67,7 +69,7 @@ impl<K: Key, V: Send + 'static, S: Value> KeyedBatch<K, V, S> {
     /// Starts a partition's task: takes its records and ensures that no other task computes the same state.
     pub(crate) fn begin(&self, partition: usize, task: &Task) -> Result<(ComputeOnce, Records<K, V>)> {
         let once = self.claim(partition, &|| self.few_keys())?;
-        let buckets = self.exchange.take(partition, task)?;
+        let buckets = self.input.records(partition, task)?;
         task.enter(&self.label);
         if let Some((key, records)) = self.busiest(&buckets) {
             self.opened.states.note(partition, Measure::Records, &key, records);
@@ -88,25 +90,18 @@ impl<K: Key, V: Send + 'static, S: Value> KeyedBatch<K, V, S> {
     /// Estimates which key has the most records, and how many, if it has about an eighth of them or more.
     fn busiest(&self, buckets: &Records<K, V>) -> Option<(KeyBytes, u64)> {
         let (record, count) = most_frequent(Bucket::total(buckets), &|position| nth(buckets, position).hash)?;
-        Some((self.encoded(nth(buckets, record))?, count))
+        Some((self.encoded(&nth(buckets, record).key)?, count))
     }
 
     /// A key that cannot be encoded fails in its own task.
-    fn encoded(&self, record: &Keyed<K, V>) -> Option<KeyBytes> {
-        KeyBytes::encode_with(&self.keyed.types.keys.codec(), &record.key).ok()
+    fn encoded(&self, key: &K) -> Option<KeyBytes> {
+        KeyBytes::encode_with(&self.keyed.types.keys.codec(), key).ok()
     }
 
     /// Returns the keys of all partitions; none if there are more than [`READ_AHEAD_RECORDS`].
     fn few_keys(&self) -> Vec<KeyBytes> {
-        let (mut records, mut keys) = (0, Vec::new());
-        self.exchange.peek(&mut |bucket| records += bucket.len());
-        if records <= READ_AHEAD_RECORDS {
-            self.exchange.peek(&mut |bucket| {
-                for position in 0..bucket.len() {
-                    keys.extend(self.encoded(bucket.get(position)));
-                }
-            });
-        }
+        let mut keys = Vec::new();
+        self.input.few_keys(READ_AHEAD_RECORDS, &mut |key| keys.extend(self.encoded(key)));
         keys
     }
 }
@@ -158,8 +153,8 @@ impl<'g, K: Key, V: Send + 'static> DStream<'g, (K, V)> {
         let keyed = add_state(&input.graph, &name, kind);
         let (operator, any, due) = (keyed.clone(), keyed.any.clone(), DueCalls::new::<K>(&input.graph, &name));
         let make: MakeRdd = Box::new(move |records, any, run| {
-            let exchange = shuffle(records.cast(), &any.label, Some(keyed.types.keys.codec()));
-            let op = compute(KeyedBatch { exchange, keyed: keyed.clone(), any }, run)?;
+            let input = shuffle_to_state(records.cast(), &any.label, keyed.types.keys.codec());
+            let op = compute(KeyedBatch { exchange: input.exchange().clone(), input, keyed: keyed.clone(), any }, run)?;
             Ok(Rdd::new(run.env.clone(), op).cast())
         });
         input.any_keyed_operator(name, operator, any, due, box_chunk::<U>, make).cast()
