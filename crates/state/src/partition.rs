@@ -16,7 +16,7 @@ use crate::error::{Error, Result};
 use crate::evicted::Evicted;
 use crate::kept::LARGE_BYTES;
 use crate::place::other_type;
-use crate::prefetch::{AHEAD, prefetch};
+use crate::prefetch::{AHEAD, prefetch, prefetch_heap};
 use crate::slot::{KeyBlock, Slot};
 use crate::task::{Core, EDITED, LISTED, MISSED, RECALLED};
 
@@ -140,6 +140,12 @@ impl<V: StateValue> Partition<V> {
         }
         self.core.slots(block, slots);
         self.add_cells();
+    }
+
+    /// Prefetches the rows of a block of keys that will be looked up one by one, and empties the block.
+    #[doc(hidden)]
+    pub fn expect(&self, block: &mut KeyBlock) {
+        self.core.table.candidates(&block.keys[..std::mem::take(&mut block.len)], &mut block.found);
     }
 
     /// Runs look-ups of keys that come from stored state, such as those of timers. They do not show which keys the program makes.
@@ -312,7 +318,9 @@ impl<V: StateValue> Partition<V> {
     /// store was unusable before.
     pub fn commit_task(&mut self) -> Result<()> {
         let core = &mut *self.core;
-        for (slot, cell) in (0..).map(Slot).zip(&mut self.values) {
+        for slot in (0..self.values.len() as u32).map(Slot) {
+            self.values.get(slot.index() + AHEAD / 2).and_then(OnceCell::get).into_iter().for_each(prefetch_heap);
+            let cell = &mut self.values[slot.index()];
             if let Some(value) = cell.get().filter(|_| core.uses[slot.index()].flags & EDITED != 0) {
                 let start = core.encode(value.as_ref())?;
                 core.list(slot, start);

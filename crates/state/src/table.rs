@@ -63,11 +63,12 @@ impl RowBytes {
                 bytes[usize::from(*key)..usize::from(*length)].copy_from_slice(stored);
             }
             RowBytes::Heap { key, bytes } if *key + stored.len() >= bytes.capacity() / 2 => {
-                let had_value = bytes.len() > *key;
+                let before = bytes.len() - *key;
                 bytes.truncate(*key);
                 if *key + stored.len() > bytes.capacity() {
                     // A value that has grown will often grow again.
-                    bytes.reserve_exact(stored.len() + if had_value { stored.len() / 8 } else { 0 });
+                    let room = (3 * (stored.len() - before)).clamp(stored.len() / 8, stored.len() / 2);
+                    bytes.reserve_exact(stored.len() + if before > 0 { room.min(stored.len() / 8 + 64) } else { 0 });
                 }
                 bytes.extend_from_slice(stored);
             }

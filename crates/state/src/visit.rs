@@ -99,7 +99,11 @@ impl<V: StateValue> Visit<'_, V> {
     /// Returns the value, which is present until it is taken.
     #[inline]
     pub fn get(&self) -> Option<&V> {
-        self.value.get_or_init(|| self.seen.core.decode((self.seen.stored, self.seen.entry))).as_ref()
+        // `get_or_init` takes the first use for rare.
+        if self.value.get().is_none() {
+            let _ = self.value.set(self.seen.core.decode((self.seen.stored, self.seen.entry)));
+        }
+        self.value.get()?.as_ref()
     }
 
     /// Returns the value for modification. Setting it to `None` removes the key.

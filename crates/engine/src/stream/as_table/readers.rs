@@ -12,6 +12,10 @@ use millpond_connector::codec;
 use millpond_connector::error::{Error, Result};
 use millpond_connector::incidents::{Incident, Incidents};
 use millpond_connector::source::chunk_len;
+use millpond_state::prefetch_heap;
+
+/// How many edits ahead a row is prefetched.
+const ROWS_AHEAD: usize = 4;
 
 /// With the flag, the table counts as empty before the batch.
 pub(super) struct Differences<K, R>(pub(super) Arc<TableBatch<K, R>>, pub(super) bool);
@@ -38,7 +42,10 @@ impl<K: Key, R: Value> Compute<(K, Difference<R>)> for Differences<K, R> {
             Ok(())
         };
         let (rows, mut bytes) = (codec::Codec::new(), Vec::new());
-        for (slot, (key, after)) in edited.look_up(&mut state)?.into_iter().zip(&edited.rows) {
+        let slots = edited.look_up(&mut state)?;
+        for (position, (&slot, (key, after))) in slots.iter().zip(&edited.rows).enumerate() {
+            state.prefetch_after(&slots, position);
+            edited.rows.get(position + ROWS_AHEAD).into_iter().for_each(prefetch_heap);
             let [before, after] =
                 [state.get(slot).filter(|_| !self.1), after.as_ref()].map(|stored| stored.map(|stored| &stored.row));
             bytes.clear();

@@ -5,17 +5,17 @@ use std::sync::{Arc, OnceLock};
 use millpond_connector::cluster::SHARDS;
 use millpond_connector::error::Result;
 use millpond_connector::time::BatchTime;
-use millpond_state::{KeyBytes, Measure, Operator, Partition, Slot, hash};
+use millpond_state::{KeyBlock, KeyBytes, Measure, Operator, Partition, Slot, hash};
 
 use super::{Collection, CollectionSize, Lock};
 use crate::exec::blame::for_key;
 use crate::exec::{Effect, Task};
-use crate::rdd::{Compute, Feed, Key, Keyed, Out};
+use crate::rdd::{Bucket, Compute, Feed, Key, Keyed, Out};
 use crate::stream::DStream;
 use crate::stream::map_with_state::{FOREVER_MS, Output};
 use crate::stream::state::{
     Entries, KeyedBatch, KeyedState, NEVER, Resumed, Row, RunHeader, Salts, StagedState, Stateful, Times, for_each_due,
-    for_each_looked_up, forgets,
+    forgets, look_up,
 };
 
 impl<'g, K: Key, V: Send + 'static> DStream<'g, (K, V)> {
@@ -126,15 +126,24 @@ where
             .iter()
             .try_for_each(|(bucket, keys)| work.expire(&mut state, *bucket, keys))?;
         let mut output = Output::new(out, task, label);
-        for_each_looked_up(&mut state, buckets, |state, Keyed { key, value, .. }, slot| {
-            work.collection.pages().select(state.key(slot));
-            task.watch().go_on()?;
-            let made = for_key(&key, || f(task.batch, &key, value, &mut work.collection));
-            if work.collection.pages().has_changed() {
-                work.note(state, slot);
+        let (slots, mut block) = (look_up(&mut state, &buckets)?, KeyBlock::default());
+        let (mut records, mut newest) = (Bucket::all_pieces(buckets).into_iter().flatten(), None);
+        for (start, together) in (0..).step_by(KeyBlock::KEYS).zip(slots.chunks(KeyBlock::KEYS)) {
+            // Slots are numbered in the order of their first use.
+            let new = together.iter().filter(|slot| newest < Some(**slot));
+            work.collection.pages().expect(new.map(|slot| state.key(*slot)), &mut block);
+            newest = newest.max(together.iter().max().copied());
+            for ((position, &slot), Keyed { key, value, .. }) in (start..).zip(together).zip(records.by_ref()) {
+                state.prefetch_after(&slots, position);
+                work.collection.pages().select(state.key(slot));
+                task.watch().go_on()?;
+                let made = for_key(&key, || f(task.batch, &key, value, &mut work.collection));
+                if work.collection.pages().has_changed() {
+                    work.note(&mut state, slot);
+                }
+                made.into_iter().try_for_each(|one| output.add(Some(one)))?;
             }
-            made.into_iter().try_for_each(|one| output.add(Some(one)))
-        })?;
+        }
         times.enter(header.generation, std::mem::take(&mut work.later))?;
         times.note(RunHeader { checked_ms: now_ms, ..header });
         task.stage(work);

@@ -8,7 +8,7 @@
 use millpond_connector::error::{Error, ErrorKind, Result};
 use millpond_connector::time::BatchTime;
 use millpond_connector::{codec, guard};
-use millpond_state::{Partition, Slot, hash, is_larger};
+use millpond_state::{KeyBlock, Partition, Slot, hash, is_larger};
 use serde::{Deserialize, Serialize};
 
 use crate::rdd::Value;
@@ -183,6 +183,14 @@ impl<T: Item> Pages<T> {
 
     /// Like [`slice::partition_point`].
     pub(crate) fn partition_point(&mut self, is_before: impl Fn(&T::Rank) -> bool) -> usize {
+        let covered = self.covered.clone();
+        if let Some(leaf) = self.path.last().filter(|_| !covered.is_empty())
+            && let Page::Leaf(items) = self.page(leaf.slot)
+            && (covered.start == 0 || is_before(items[0].rank()))
+            && (self.len == Some(covered.end) || !is_before(items[items.len() - 1].rank()))
+        {
+            return covered.start + items.partition_point(|item| is_before(item.rank()));
+        }
         self.descend(&|page, _| match page {
             Page::Branch(children) => children.partition_point(|child| is_before(&child.first)).saturating_sub(1),
             Page::Leaf(items) => items.partition_point(|item| is_before(item.rank())),
@@ -373,7 +381,24 @@ impl<T: Item> Pages<T> {
         children
     }
 
+    /// Prefetches the roots of some encoded keys.
+    pub(crate) fn expect<'k>(&mut self, owners: impl Iterator<Item = &'k [u8]>, block: &mut KeyBlock) {
+        for owner in owners {
+            self.select(owner);
+            block.push_encoded(self.encode_key(ROOT), &self.key);
+        }
+        self.rows.expect(block);
+    }
+
     fn slot(&mut self, page: PageId) -> Slot {
+        let hash = self.encode_key(page);
+        let slot = self.rows.slot(hash, &self.key);
+        or_fail(self.rows.load_misses());
+        slot
+    }
+
+    /// Makes `key` that of a page, and returns its hash.
+    fn encode_key(&mut self, page: PageId) -> u64 {
         let (owner_hash, length) = *self.prefix.get_or_insert_with(|| {
             self.key.clear();
             or_fail(codec::encode(&self.owner.len(), &mut self.key));
@@ -382,9 +407,7 @@ impl<T: Item> Pages<T> {
         });
         self.key.truncate(length);
         or_fail(codec::encode(&(page, None::<()>), &mut self.key));
-        let slot = self.rows.slot(hash::beside(owner_hash, &self.key), &self.key);
-        or_fail(self.rows.load_misses());
-        slot
+        hash::beside(owner_hash, &self.key)
     }
 }
 
