@@ -146,14 +146,13 @@ bench-graph: setup-prebuilt+reference ## graph algorithms beside networkx
 bench: setup-build+kafka ## a benchmark; ARGS="keyed-count --against previous.json"
 	MILLPOND_NATIVE=$${MILLPOND_NATIVE:-source} $(CARGO) run --release -p millpond-benches -- $(ARGS)
 
-# `dbsp` needs Rust 1.93.
-bench-nexmark: setup-prebuilt ## Nexmark beside Flink and dbsp, and then `bench-peers`; ARGS="--events 10000000 5 7"
-	$(CARGO) build --release -p millpond-benches
+# `dbsp` needs Rust 1.93, and has jemalloc.
+bench-nexmark: setup-prebuilt ## Nexmark in process beside dbsp; ARGS="--events 1500000 5 7"
+	$(CARGO) build --release -p millpond-benches --features jemalloc --bin bench-nexmark
 	target=$${CARGO_TARGET_DIR:-target} && cargo build --release --locked --manifest-path benches/dbsp/Cargo.toml --target-dir "$$target/dbsp" && \
-		"$$target/release/bench-nexmark" --flink benches/flink/run --dbsp "$$target/dbsp/release/nexmark-dbsp" $(ARGS)
-	benches/peers
+		"$$target/release/bench-nexmark" --in-process --dbsp "$$target/dbsp/release/nexmark-dbsp" $(ARGS)
 
-bench-views: setup-prebuilt+kafka ## Nexmark as views of SQL, beside Flink; ARGS="--events 2000000 4 9 19" or ARGS=growth
+bench-views: setup-prebuilt+kafka ## Nexmark from Kafka in Rust and as views of SQL, beside Flink; ARGS="--events 2000000 4 9 19" or ARGS=growth
 	cp crates/sql/Cargo.lock benches/views
 	$(CARGO) run --release --manifest-path benches/views/Cargo.toml --target-dir "$${CARGO_TARGET_DIR:-target}/views" -- --flink benches/flink/run $(ARGS)
 

@@ -1,4 +1,4 @@
-//! Measures each query in each system. `benches/views` uses this file too, with queries of its own.
+//! Measures each query in each system. `benches/views` uses this file too, and adds its views.
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;
@@ -12,11 +12,9 @@ use nexmark::event::Event;
 use rdkafka::producer::{BaseProducer, BaseRecord, Producer};
 use serde_json::json;
 
-use crate::pond::{self, Origin};
+use crate::pond::{self, Describe, Origin};
 use crate::{events, peers, queries};
 
-/// Queries without state, for which Flink's backend makes no difference.
-const STATELESS: [u8; 8] = [0, 1, 2, 10, 13, 14, 21, 22];
 const IN_DBSP: [u8; 6] = [3, 4, 5, 7, 8, 9];
 
 /// Prints a line of JSON for each query with the events per CPU second of each system, and then the geometric means of the ratios.
@@ -31,14 +29,17 @@ struct Arguments {
     /// Number of events of the run before each of them, whose results are checked.
     #[arg(long, default_value_t = 150_000)]
     checked_events: usize,
-    /// Leaves out Kafka.
+    /// Reads the events from memory instead of Kafka.
     #[arg(long, conflicts_with = "flink")]
     in_process: bool,
     /// Compares with Flink: benches/flink/run.
     #[arg(long, value_name = "PROGRAM")]
     flink: Option<PathBuf>,
+    /// The state backend of Flink.
+    #[arg(long, default_value = "rocksdb", value_parser = ["rocksdb", "hashmap"])]
+    flink_state: String,
     /// Compares with the program of benches/dbsp.
-    #[arg(long, value_name = "PROGRAM")]
+    #[arg(long, value_name = "PROGRAM", requires = "in_process")]
     dbsp: Option<PathBuf>,
 }
 
@@ -68,7 +69,8 @@ impl Input {
     }
 }
 
-pub(crate) fn run() -> Result<(), Failure> {
+/// `views` has the queries that there are views for.
+pub(crate) fn run(views: Option<(Describe, &[u8])>) -> Result<(), Failure> {
     let arguments = Arguments::parse();
     let place = tempfile::Builder::new().prefix("millpond-bench-").tempdir_in(".")?;
     let within = place.path();
@@ -88,46 +90,34 @@ pub(crate) fn run() -> Result<(), Failure> {
         run(&checked)?;
         run(&measured).map(|cpu_seconds| (arguments.events as f64 / cpu_seconds).round())
     };
-    let mut ratios = BTreeMap::<&str, Vec<f64>>::new();
+    let mut ratios = BTreeMap::<_, Vec<f64>>::new();
     for query in queries::all().filter(|query| arguments.queries.is_empty() || arguments.queries.contains(query)) {
-        let mut rates = BTreeMap::new();
-        rates.insert(
-            "in_process",
-            rate(&mut |input| pond::run(query, input, Origin::Memory { batch: events::BATCH }, within))?,
-        );
-        if let Some(program) = arguments.dbsp.as_ref().filter(|_| IN_DBSP.contains(&query)) {
-            rates.insert("dbsp", rate(&mut |input| peers::dbsp(program, query, input, within))?);
-        }
-        if let Some(brokers) = brokers {
-            rates.insert("kafka", rate(&mut |input| pond::run(query, input, Origin::Brokers(brokers), within))?);
-        }
+        let origin = brokers.map_or(Origin::Memory { batch: events::BATCH }, Origin::Brokers);
+        let ours = |describe| rate(&mut |input| pond::run(describe, query, input, origin, within));
+        let mut rates = BTreeMap::from([("rust", ours(queries::describe)?)]);
         // Flink's SQL cannot express query 6.
         if let Some(flink) = flink.as_mut().filter(|_| query != 6) {
             // The first run lets the JVM compile the query.
-            let mut with = |backend| {
-                flink
-                    .run(query, backend, &warm, within)
-                    .and_then(|_| rate(&mut |input| flink.run(query, backend, input, within)))
-            };
-            let heap = with("hashmap")?;
-            rates.extend([
-                ("flink_heap", heap),
-                ("flink_rocksdb", if STATELESS.contains(&query) { heap } else { with("rocksdb")? }),
-            ]);
+            flink.run(query, &arguments.flink_state, &warm, within)?;
+            rates.insert("flink", rate(&mut |input| flink.run(query, &arguments.flink_state, input, within))?);
         }
-        for (peer, ours) in [("dbsp", "in_process"), ("flink_heap", "kafka"), ("flink_rocksdb", "kafka")] {
-            if let Some(theirs) = rates.get(peer) {
-                ratios.entry(peer).or_default().push(rates[ours] / theirs);
+        if let Some(program) = arguments.dbsp.as_ref().filter(|_| IN_DBSP.contains(&query)) {
+            rates.insert("dbsp", rate(&mut |input| peers::dbsp(program, query, input, within))?);
+        }
+        if let Some((describe, _)) = views.filter(|(_, all)| all.contains(&query)) {
+            rates.insert("views", ours(describe)?);
+        }
+        for pair in [("rust", "flink"), ("views", "flink"), ("rust", "dbsp")] {
+            if let Some((ours, theirs)) = rates.get(pair.0).zip(rates.get(pair.1)) {
+                ratios.entry(pair).or_default().push(ours / theirs);
             }
         }
         println!("{}", json!({ "query": query, "events_per_cpu_second": rates }));
     }
-    for (peer, ratios) in ratios {
+    for ((ours, peer), ratios) in ratios {
         let mean = ratios.iter().product::<f64>().powf(1.0 / ratios.len() as f64);
-        println!(
-            "{}",
-            json!({ "against": peer, "geometric_mean": mean, "lowest": ratios.into_iter().reduce(f64::min) })
-        );
+        let lowest = ratios.into_iter().reduce(f64::min);
+        println!("{}", json!({ "of": ours, "against": peer, "geometric_mean": mean, "lowest": lowest }));
     }
     Ok(())
 }

@@ -1,4 +1,4 @@
-//! Nexmark in Millpond, Flink and `dbsp`. `make bench-nexmark` runs it, and `docs/nexmark.md` has the method.
+//! Nexmark in Rust, beside `dbsp` or Flink. `make bench-nexmark` runs it, and `docs/nexmark.md` has the method.
 
 mod compare;
 mod events;
@@ -16,5 +16,5 @@ use millpond_benches::Failure;
 static ALLOCATOR: tikv_jemallocator::Jemalloc = tikv_jemallocator::Jemalloc;
 
 fn main() -> Result<(), Failure> {
-    compare::run()
+    compare::run(None)
 }

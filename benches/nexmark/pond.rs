@@ -10,7 +10,7 @@ use millpond_benches::usage::Meter;
 use nexmark::event::Event;
 
 use crate::output::Output;
-use crate::{Failure, Input, model, queries};
+use crate::{Failure, Input, model};
 
 /// Maximum time for a run.
 const LIMIT: Duration = Duration::from_secs(1800);
@@ -22,8 +22,17 @@ pub(crate) enum Origin<'a> {
     Memory { batch: usize },
 }
 
+/// Adds a query to the graph, given the batch interval.
+pub(crate) type Describe = fn(u8, DStream<'_, Event>, Duration, &Output);
+
 /// Returns the CPU seconds from before the start to after the stop.
-pub(crate) fn run(query: u8, input: &Input, origin: Origin<'_>, within: &Path) -> Result<f64, Failure> {
+pub(crate) fn run(
+    describe: Describe,
+    query: u8,
+    input: &Input,
+    origin: Origin<'_>,
+    within: &Path,
+) -> Result<f64, Failure> {
     let place = tempfile::tempdir_in(within)?;
     let out = Output { rows: input.is_checked.then(Arc::default), place: place.path().join("out") };
     let interval = if matches!(origin, Origin::Brokers(_)) { seconds(1) } else { milliseconds(20) };
@@ -43,7 +52,7 @@ pub(crate) fn run(query: u8, input: &Input, origin: Origin<'_>, within: &Path) -
                 )
             }
         };
-        queries::describe(query, events, interval, &out);
+        describe(query, events, interval, &out);
         Ok(())
     })?;
     let running = context.start()?;
@@ -72,7 +81,7 @@ mod tests {
     fn each_query_agrees_with_the_model() {
         let input = Input { events: crate::events::stretched().into(), topic: "", is_checked: true };
         for query in 0..=22 {
-            run(query, &input, Origin::Memory { batch: 700 }, &std::env::temp_dir()).unwrap();
+            run(crate::queries::describe, query, &input, Origin::Memory { batch: 700 }, &std::env::temp_dir()).unwrap();
             assert!(model::check("nothing", query, &input.events, Vec::new()).is_err());
         }
     }

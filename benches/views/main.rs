@@ -1,4 +1,4 @@
-//! Nexmark as views of SQL, beside Flink. `make bench-views` runs it, and `docs/nexmark.md` has the method.
+//! Nexmark in Rust and as views of SQL, beside Flink. `make bench-views` runs it, and `docs/nexmark.md` has the method.
 
 #[path = "../nexmark/compare.rs"]
 mod compare;
@@ -18,9 +18,11 @@ mod output;
 mod peers;
 #[path = "../nexmark/pond.rs"]
 mod pond;
+#[path = "../nexmark/queries.rs"]
 mod queries;
 #[path = "../wide/rows.rs"]
 mod rows;
+mod views;
 mod wide;
 
 use compare::Input;
@@ -30,6 +32,6 @@ fn main() -> Result<(), Failure> {
     match std::env::args().find(|argument| ["growth", "wide"].contains(&argument.as_str())).as_deref() {
         Some("growth") => growth::run(),
         Some(_) => wide::run(),
-        None => compare::run(),
+        None => compare::run(Some((views::describe, &Vec::from_iter(views::all())))),
     }
 }

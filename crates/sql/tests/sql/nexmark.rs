@@ -7,7 +7,7 @@ mod events;
 mod model;
 #[path = "../../../../benches/nexmark/output.rs"]
 mod output;
-#[path = "../../../../benches/views/queries.rs"]
+#[path = "../../../../benches/views/views.rs"]
 mod queries;
 
 use std::sync::Arc;
