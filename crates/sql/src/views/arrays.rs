@@ -14,11 +14,8 @@ use datafusion::arrow::datatypes::{
 use datafusion::common::{exec_datafusion_err, plan_err};
 use datafusion::error::Result;
 
-use super::row::{self, NULL, Row};
+use super::row::{self, Cells, NULL, Packed, Row};
 use crate::engine::types;
-
-/// What a new row reserves for each cell, besides its text.
-const CELL_BYTES: usize = 6;
 
 pub(super) fn cast(array: &ArrayRef, to: &DataType) -> Result<ArrayRef> {
     if array.data_type() == to {
@@ -57,55 +54,78 @@ pub(super) fn to_carrier(column: &ArrayRef) -> Result<ArrayRef> {
 }
 
 pub(super) fn to_rows<'a>(columns: impl IntoIterator<Item = &'a ArrayRef>, count: usize) -> Result<Vec<Row>> {
-    let columns = columns.into_iter().map(to_carrier).collect::<Result<Vec<_>>>()?;
-    let texts = Vec::from_iter(columns.iter().filter_map(|column| column.as_binary_opt::<i32>()));
-    let room = |at| CELL_BYTES * columns.len() + texts.iter().map(|text| text.value(at).len()).sum::<usize>();
-    let mut rows = Vec::from_iter((0..count).map(|at| Row::with_capacity(room(at))));
-    columns.iter().try_for_each(|column| append(column, &mut rows))?;
-    Ok(rows)
+    to_rows_after(&[], columns, count)
 }
 
-fn append(column: &ArrayRef, rows: &mut [Row]) -> Result<()> {
-    fn each<T>(rows: &mut [Row], values: impl IntoIterator<Item = Option<T>>, push: impl Fn(&mut Row, T)) {
-        for (row, value) in rows.iter_mut().zip(values) {
-            match value {
-                Some(value) => push(row, value),
-                None => row.0.push(NULL),
-            }
-        }
-    }
-    let nested = |rows: &mut [Row], parts: Vec<Row>, offsets: &[i32]| {
-        let ranges = (0..)
-            .zip(offsets.windows(2))
-            .map(|(at, ends)| column.is_valid(at).then(|| ends[0] as usize..ends[1] as usize));
-        each(rows, ranges, |row, range| row.push_nested(&parts[range]));
+/// Like [`to_rows`], and each row begins with `prefix`.
+pub(super) fn to_rows_after<'a>(
+    prefix: &[u8],
+    columns: impl IntoIterator<Item = &'a ArrayRef>,
+    count: usize,
+) -> Result<Vec<Row>> {
+    let (columns, mut bytes) = (writers(columns)?, prefix.to_vec());
+    let row = |at| {
+        bytes.truncate(prefix.len());
+        columns.iter().for_each(|write| write(at, &mut bytes));
+        Row::from(&*bytes)
     };
-    match column.data_type() {
-        DataType::Int32 => each(rows, column.as_primitive::<Int32Type>(), |row, value| row.push_integer(value.into())),
-        DataType::Int64 => each(rows, column.as_primitive::<Int64Type>(), Row::push_integer),
-        DataType::UInt64 => each(rows, column.as_primitive::<UInt64Type>(), |row, value| match value.try_into() {
-            Ok(small) => row.push_integer(small),
-            Err(_) => row.push_number(&i128::from(value).to_be_bytes()),
+    Ok((0..count).map(row).collect())
+}
+
+pub(super) fn to_packed<'a>(columns: impl IntoIterator<Item = &'a ArrayRef>, count: usize) -> Result<Packed> {
+    let (columns, mut packed) = (writers(columns)?, Packed::default());
+    for at in 0..count {
+        columns.iter().for_each(|write| write(at, &mut packed.bytes));
+        packed.end_row();
+    }
+    Ok(packed)
+}
+
+/// Appends the cell that a column has at a position.
+pub(super) type Writer = Box<dyn Fn(usize, &mut Vec<u8>)>;
+
+fn writers<'a>(columns: impl IntoIterator<Item = &'a ArrayRef>) -> Result<Vec<Writer>> {
+    columns.into_iter().map(writer).collect()
+}
+
+pub(super) fn writer(column: &ArrayRef) -> Result<Writer> {
+    fn of<A: Array + Clone + 'static>(column: &A, push: impl Fn(&A, usize, &mut Vec<u8>) + 'static) -> Writer {
+        let column = column.clone();
+        Box::new(move |at, out| if column.is_valid(at) { push(&column, at, out) } else { out.push(NULL) })
+    }
+    fn numbers<T: ArrowPrimitiveType>(column: &ArrayRef, push: impl Fn(&mut Vec<u8>, T::Native) + 'static) -> Writer {
+        of(column.as_primitive::<T>(), move |column, at, out| push(out, column.value(at)))
+    }
+    let between = |offsets: &[i32], at: usize| offsets[at] as usize..offsets[at + 1] as usize;
+    let column = &to_carrier(column)?;
+    Ok(match column.data_type() {
+        DataType::Int32 => numbers::<Int32Type>(column, |out, value| out.push_integer(value.into())),
+        DataType::Int64 => numbers::<Int64Type>(column, Cells::push_integer),
+        DataType::UInt64 => numbers::<UInt64Type>(column, |out, value| match value.try_into() {
+            Ok(small) => out.push_integer(small),
+            Err(_) => out.push_number(&i128::from(value).to_be_bytes()),
         }),
         DataType::Decimal128(..) => {
-            each(rows, column.as_primitive::<Decimal128Type>(), |row, value| row.push_wide(i256::from_i128(value)))
+            numbers::<Decimal128Type>(column, |out, value| out.push_wide(i256::from_i128(value)))
         }
-        DataType::Decimal256(..) => each(rows, column.as_primitive::<Decimal256Type>(), Row::push_wide),
-        DataType::Float64 => each(rows, column.as_primitive::<Float64Type>(), Row::push_float),
-        DataType::Binary => each(rows, column.as_binary::<i32>(), Row::push_bytes),
+        DataType::Decimal256(..) => numbers::<Decimal256Type>(column, Cells::push_wide),
+        DataType::Float64 => numbers::<Float64Type>(column, Cells::push_float),
+        DataType::Binary => of(column.as_binary::<i32>(), |texts, at, out| out.push_bytes(texts.value(at))),
         DataType::List(_) => {
             let lists = column.as_list::<i32>();
-            nested(rows, to_rows([lists.values()], lists.values().len())?, lists.offsets());
+            let elements = to_packed([lists.values()], lists.values().len())?;
+            of(lists, move |lists, at, out| out.push_nested(elements.span(between(lists.offsets(), at))))
         }
         DataType::Map(..) => {
             let entries: ArrayRef = Arc::new(column.as_map().entries().clone());
-            nested(rows, to_rows([&entries], entries.len())?, column.as_map().offsets());
+            let entries = to_packed([&entries], entries.len())?;
+            of(column.as_map(), move |maps, at, out| out.push_nested(entries.span(between(maps.offsets(), at))))
         }
         _ => {
-            nested(rows, to_rows(column.as_struct().columns(), column.len())?, &Vec::from_iter(0..=column.len() as i32))
+            let fields = to_packed(column.as_struct().columns(), column.len())?;
+            of(column.as_struct(), move |_, at, out| out.push_nested(fields.span(at..at + 1)))
         }
-    }
-    Ok(())
+    })
 }
 
 pub(super) fn to_batch<'a>(schema: &SchemaRef, rows: impl ExactSizeIterator<Item = &'a [u8]>) -> Result<RecordBatch> {

@@ -49,10 +49,6 @@ impl Chunk {
         )?;
         Ok(Chunk { rows, weights: positions.values().iter().map(|at| self.weights[*at as usize]).collect() })
     }
-
-    pub(super) fn to_rows(&self, columns: &[usize]) -> Result<Vec<Row>> {
-        arrays::to_rows(columns.iter().map(|at| self.rows.column(*at)), self.weights.len())
-    }
 }
 
 /// The rows that one event has become.
@@ -187,14 +183,12 @@ pub(super) struct Split {
 
 impl Split {
     pub(super) fn apply(&self, chunk: Chunk) -> Result<Vec<Keyed>> {
+        let ([key, row], count) =
+            ([&self.key, &self.row].map(|all| all.iter().map(|at| chunk.rows.column(*at))), chunk.weights.len());
         if let Some(groups) = &self.summarized {
-            let arguments = Vec::from_iter(self.row.iter().map(|at| chunk.rows.column(*at)));
-            return summarize(groups, &chunk.to_rows(&self.key)?, &arguments, &chunk.weights);
+            return summarize(groups, &arrays::to_packed(key, count)?, &Vec::from_iter(row), &chunk.weights);
         }
-        let mut rows = chunk.to_rows(&self.row)?;
-        if let Some(side) = self.side {
-            rows.iter_mut().for_each(|row| row.0.insert(0, side));
-        }
-        Ok(chunk.to_rows(&self.key)?.into_iter().zip(rows.into_iter().zip(chunk.weights)).collect())
+        let (keys, rows) = (arrays::to_rows(key, count)?, arrays::to_rows_after(self.side.as_slice(), row, count)?);
+        Ok(keys.into_iter().zip(rows.into_iter().zip(chunk.weights)).collect())
     }
 }

@@ -2,7 +2,7 @@
 
 use std::borrow::Cow;
 use std::fmt;
-use std::ops::Deref;
+use std::ops::{Deref, Range};
 
 use datafusion::arrow::datatypes::i256;
 use memchr::{memchr, memchr2};
@@ -37,27 +37,61 @@ impl Row {
         Row(SmallVec::with_capacity(bytes))
     }
 
+    #[inline]
     pub(super) fn of(parts: &[&[u8]]) -> Row {
         let mut row = Row::with_capacity(parts.iter().map(|part| part.len()).sum());
-        parts.iter().for_each(|part| row.0.extend_from_slice(part));
+        parts.iter().for_each(|part| row.append(part));
         row
     }
+}
+
+/// Rows one after the other in a single buffer.
+#[derive(Default)]
+pub(super) struct Packed {
+    pub(super) bytes: Vec<u8>,
+    ends: Vec<usize>,
+}
+
+impl Packed {
+    /// Makes a row of the bytes since the last one.
+    pub(super) fn end_row(&mut self) {
+        self.ends.push(self.bytes.len());
+    }
+
+    /// Returns the bytes of consecutive rows.
+    pub(super) fn span(&self, rows: Range<usize>) -> &[u8] {
+        let start_of = |row: usize| row.checked_sub(1).map_or(0, |before| self.ends[before]);
+        &self.bytes[start_of(rows.start)..start_of(rows.end)]
+    }
+
+    pub(super) fn rows(&self) -> impl ExactSizeIterator<Item = &[u8]> {
+        (0..self.ends.len()).map(|row| self.span(row..row + 1))
+    }
+}
+
+/// What cells can be appended to.
+pub(super) trait Cells {
+    fn append(&mut self, bytes: &[u8]);
+
+    /// Appends the first `length` of some bytes.
+    fn append_first(&mut self, length: usize, bytes: &[u8; 9]);
 
     /// Appends a number in two's complement, with the highest byte first.
-    pub(super) fn push_number(&mut self, bytes: &[u8]) {
+    fn push_number(&mut self, bytes: &[u8]) {
         let is_negative = bytes[0] >= 0x80;
         let bytes = &bytes[bytes.iter().take_while(|byte| **byte == if is_negative { 0xFF } else { 0 }).count()..];
-        self.0.push(if is_negative { ZERO - 1 - bytes.len() as u8 } else { ZERO + bytes.len() as u8 });
-        self.0.extend_from_slice(bytes);
+        self.append(&[if is_negative { ZERO - 1 - bytes.len() as u8 } else { ZERO + bytes.len() as u8 }]);
+        self.append(bytes);
     }
 
     #[inline]
-    pub(super) fn push_integer(&mut self, number: i64) {
-        with_integer(number, |cell| self.0.extend_from_slice(cell));
+    fn push_integer(&mut self, number: i64) {
+        let (length, bytes) = cell_of(number);
+        self.append_first(length, &bytes);
     }
 
     #[inline]
-    pub(super) fn push_wide(&mut self, number: i256) {
+    fn push_wide(&mut self, number: i256) {
         match number.to_i128().and_then(|number| number.try_into().ok()) {
             Some(small) => self.push_integer(small),
             None => self.push_number(&number.to_be_bytes()),
@@ -65,37 +99,67 @@ impl Row {
     }
 
     /// Both zeros are one value, and so are all NaNs.
-    pub(super) fn push_float(&mut self, number: f64) {
+    fn push_float(&mut self, number: f64) {
         self.push_integer(ordered(if number.is_nan() { 0x7FF8 << 48 } else { (number + 0.0).to_bits() as i64 }));
     }
 
-    pub(super) fn push_nested(&mut self, parts: &[Row]) {
-        self.0.push(NESTED);
-        parts.iter().for_each(|part| self.0.extend_from_slice(part));
-        self.0.push(END);
+    fn push_nested(&mut self, cells: &[u8]) {
+        [&[NESTED], cells, &[END]].iter().for_each(|part| self.append(part));
     }
 
-    pub(super) fn push_bytes(&mut self, mut bytes: &[u8]) {
-        self.0.reserve(bytes.len() + 2);
-        self.0.push(BYTES);
+    #[inline]
+    fn push_bytes(&mut self, mut bytes: &[u8]) {
+        self.append(&[BYTES]);
         while let Some(at) = memchr2(END, ESCAPE, bytes) {
-            self.0.extend_from_slice(&bytes[..at]);
-            self.0.extend([ESCAPE, bytes[at] + 1]);
+            self.append(&bytes[..at]);
+            self.append(&[ESCAPE, bytes[at] + 1]);
             bytes = &bytes[at + 1..];
         }
-        self.0.extend_from_slice(bytes);
-        self.0.push(END);
+        self.append(bytes);
+        self.append(&[END]);
     }
+}
+
+impl Cells for Row {
+    #[inline]
+    fn append(&mut self, bytes: &[u8]) {
+        self.0.extend_from_slice(bytes);
+    }
+
+    #[inline]
+    fn append_first(&mut self, length: usize, bytes: &[u8; 9]) {
+        bytes[..length].iter().for_each(|byte| self.0.push(*byte));
+    }
+}
+
+impl Cells for Vec<u8> {
+    #[inline]
+    fn append(&mut self, bytes: &[u8]) {
+        self.extend_from_slice(bytes);
+    }
+
+    /// Copying a constant number of bytes needs no call.
+    #[inline]
+    fn append_first(&mut self, length: usize, bytes: &[u8; 9]) {
+        self.extend_from_slice(bytes);
+        self.truncate(self.len() + length - bytes.len());
+    }
+}
+
+/// Returns the length of a number's cell, and bytes that begin with it.
+#[inline]
+fn cell_of(number: i64) -> (usize, [u8; 9]) {
+    let (length, mut bytes) = (8 - (number ^ (number >> 63)).leading_zeros() as u8 / 8, [0; 9]);
+    bytes[0] = if number < 0 { ZERO - 1 - length } else { ZERO + length };
+    bytes[1..].copy_from_slice(&number.wrapping_shl(64 - 8 * u32::from(length)).to_be_bytes());
+    (usize::from(length) + 1, bytes)
 }
 
 /// Passes the cell of a number to a function.
 #[inline]
 pub(super) fn with_integer<T>(number: i64, read: impl FnOnce(&[u8]) -> T) -> T {
-    let (length, mut bytes) = (8 - (number ^ (number >> 63)).leading_zeros() as u8 / 8, [0; 9]);
-    bytes[1..].copy_from_slice(&number.to_be_bytes());
-    let cell = &mut bytes[8 - usize::from(length)..];
-    cell[0] = if number < 0 { ZERO - 1 - length } else { ZERO + length };
-    read(cell)
+    let (length, bytes) = cell_of(number);
+    read(&bytes[..length])
 }
 
 /// Turns the bits of a float into an integer of the same order, and back.
@@ -116,15 +180,21 @@ pub(super) fn sortable(cell: &[u8]) -> Cow<'_, [u8]> {
     [NESTED].into_iter().chain(parts).chain([END]).collect()
 }
 
+#[inline]
 fn first_length(bytes: &[u8]) -> Option<usize> {
     Some(match *bytes.first()? {
         END => return None,
         NULL | NESTED_NULL => 1,
         BYTES => memchr(END, bytes)? + 1,
-        NESTED => cells(&bytes[1..]).map(<[u8]>::len).sum::<usize>() + 2,
+        NESTED => nested_length(bytes),
         tag if tag < ZERO => usize::from(ZERO - tag),
         tag => usize::from(tag - ZERO) + 1,
     })
+}
+
+#[inline(never)]
+fn nested_length(bytes: &[u8]) -> usize {
+    cells(&bytes[1..]).map(<[u8]>::len).sum::<usize>() + 2
 }
 
 /// Returns `None` unless the cell is a number that fits.
@@ -161,7 +231,7 @@ pub(super) fn read_bytes(cell: &[u8], out: &mut Vec<u8>) {
 }
 
 /// Adds up the weights of equal rows. The rows that leave come first, so no step between sees a mix of two batches.
-pub(super) fn net(mut changes: Vec<Change>) -> Vec<Change> {
+pub(super) fn net<R: Ord>(mut changes: Vec<(R, i64)>) -> Vec<(R, i64)> {
     changes.sort_unstable();
     changes.dedup_by(|next, kept| (next.0 == kept.0).then(|| kept.1 += next.1).is_some());
     changes.retain(|(_, weight)| *weight != 0);
@@ -172,7 +242,13 @@ pub(super) fn net(mut changes: Vec<Change>) -> Vec<Change> {
 /// `SmallVec` would clone byte by byte.
 impl Clone for Row {
     fn clone(&self) -> Row {
-        Row(SmallVec::from_slice(self))
+        Row::from(&**self)
+    }
+}
+
+impl From<&[u8]> for Row {
+    fn from(bytes: &[u8]) -> Row {
+        Row(SmallVec::from_slice(bytes))
     }
 }
 
@@ -206,6 +282,6 @@ impl Visitor<'_> for OfBytes {
     }
 
     fn visit_bytes<E>(self, bytes: &[u8]) -> Result<Row, E> {
-        Ok(Row(SmallVec::from_slice(bytes)))
+        Ok(bytes.into())
     }
 }

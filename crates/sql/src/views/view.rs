@@ -190,11 +190,13 @@ impl<'g> UntypedView<'g> {
 
     pub fn weighted(self) -> Result<DStream<'g, Chunk>> {
         let (schema, all) = (self.schema(), Vec::from_iter(0..self.schema.fields().len()));
-        if self.only_appends() {
-            let named = move |Chunk { rows, weights }| {
+        let named = move |schema: SchemaRef| {
+            move |Chunk { rows, weights }| {
                 Ok(Chunk { rows: arrays::batch(&schema, rows.columns().to_vec(), weights.len())?, weights })
-            };
-            return Ok(self.defined(None).map(named).chunks());
+            }
+        };
+        if self.only_appends() {
+            return Ok(self.defined(None).map(named(schema)).chunks());
         }
         // A reader has rows that must leave as they have come.
         let result = digest(&(
@@ -203,6 +205,10 @@ impl<'g> UntypedView<'g> {
             self.meanings(&all),
         ));
         let name = self.name.clone();
+        if self.is_net() {
+            self.check_types()?;
+            return Ok(self.defined(Some(result)).map(named(schema)).chunks().changes_of(&name));
+        }
         let totals = self
             .by_key(result, all, Vec::new())?
             .changes_of(&name)
@@ -245,6 +251,17 @@ impl<'g> UntypedView<'g> {
         Ok(if reads_streams { edits.to_table(&name) } else { edits.to_table(&name).derived("a query", &name) })
     }
 
+    /// Returns whether the changes of a batch need not be added up. The tasks of a cluster have stored the steps that do so.
+    fn is_net(&self) -> bool {
+        let Flow { edge, columns, facts } = &self.flow;
+        matches!(edge, Edge::Plain(chunks) if chunks.graph().checkpoint_store().is_none())
+            && facts.distinct_in.as_ref().is_some_and(|all| all.iter().all(|id| columns.contains(id)))
+    }
+
+    fn check_types(&self) -> Result<()> {
+        Chunk::of(&self.schema, &[]).map(drop).map_err(|error| self.at(refused(error)))
+    }
+
     fn at(&self, error: Error) -> Error {
         error.context(format!("view `{}`", self.name))
     }
@@ -269,7 +286,7 @@ impl<'g> UntypedView<'g> {
     }
 
     fn by_key(self, result: u64, key: Vec<usize>, row: Vec<usize>) -> Result<DStream<'g, (Row, Vec<Change>)>> {
-        Chunk::of(&self.schema, &[]).map_err(|error| self.at(refused(error)))?;
+        self.check_types()?;
         let gather = (!self.flow.facts.is_gathered).then(|| format!("{}.sql-result", self.name));
         let only_appends = self.flow.facts.only_appends;
         let rows = self.defined(Some(result)).keyed(Split { key, row, side: None, summarized: None });

@@ -5,7 +5,7 @@ use std::cmp::Ordering;
 use datafusion::arrow::datatypes::i256;
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
-use crate::views::row::{self, Row};
+use crate::views::row::{self, Cells, Row};
 
 #[derive(Clone, Debug, Default)]
 pub(super) enum Cell {

@@ -4,7 +4,7 @@ use datafusion::error::Result;
 use serde::{Deserialize, Serialize};
 
 use super::{Operator, Store, counted, too_many_rows};
-use crate::views::row::{self, Change, NULL, Row};
+use crate::views::row::{self, Cells, Change, NULL, Row};
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
 pub(in crate::views) enum Kind {

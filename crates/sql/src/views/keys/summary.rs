@@ -8,7 +8,7 @@ use datafusion::error::Result;
 use super::added;
 use super::totals::{Call, Function, Groups, overflow};
 use crate::views::arrays;
-use crate::views::row::{self, Change, END, NESTED, NULL, Row};
+use crate::views::row::{self, Cells, Change, END, NESTED, NULL, Packed, Row};
 
 /// Begins a summary. No cell begins with it.
 const SUMMARY: u8 = u8::MAX;
@@ -64,17 +64,17 @@ struct Summaries<'c> {
 /// Returns one change for each different key. `arguments` has a column for each call.
 pub(in crate::views) fn summarize(
     of: &Groups,
-    keys: &[Row],
+    keys: &Packed,
     arguments: &[&ArrayRef],
     weights: &[i64],
 ) -> Result<Vec<(Row, Change)>> {
-    let mut all = Summaries { groups: Vec::with_capacity(keys.len()), weights, changes: Vec::new() };
-    let mut known = HashMap::<&[u8], usize>::with_capacity(keys.len());
-    for (key, weight) in keys.iter().zip(weights) {
+    let mut all = Summaries { groups: Vec::with_capacity(weights.len()), weights, changes: Vec::new() };
+    let mut known = HashMap::<&[u8], usize>::with_capacity(weights.len());
+    for (key, weight) in keys.rows().zip(weights) {
         let group = *known.entry(key).or_insert_with(|| {
             let mut summary = Row::with_capacity(1 + CALL_BYTES * arguments.len());
             summary.0.push(SUMMARY);
-            all.changes.push((key.clone(), (summary, 0)));
+            all.changes.push((key.into(), (summary, 0)));
             all.changes.len() - 1
         });
         all.groups.push(group);
@@ -149,12 +149,14 @@ impl Summaries<'_> {
     /// Appends each value with its weight.
     fn list(&mut self, column: &ArrayRef) -> Result<()> {
         self.changes.iter_mut().for_each(|(_, (summary, _))| summary.0.push(NESTED));
-        let cells = arrays::to_rows([column], column.len())?;
-        for ((cell, group), weight) in cells.iter().zip(&self.groups).zip(self.weights) {
-            if **cell != [NULL] {
+        let (write, mut cell) = (arrays::writer(column)?, Vec::new());
+        for (at, (group, weight)) in self.groups.iter().zip(self.weights).enumerate() {
+            cell.clear();
+            write(at, &mut cell);
+            if cell != [NULL] {
+                cell.push_integer(*weight);
                 let (_, (summary, _)) = &mut self.changes[*group];
-                summary.0.extend_from_slice(cell);
-                summary.push_integer(*weight);
+                summary.append(&cell);
             }
         }
         self.changes.iter_mut().for_each(|(_, (summary, _))| summary.0.push(END));

@@ -6,7 +6,7 @@ use datafusion::error::Result;
 use serde::Serialize;
 
 use super::{Operator, Store, counted};
-use crate::views::row::{self, Change, NULL, Row};
+use crate::views::row::{self, Cells, Change, NULL, Row};
 
 #[derive(Clone, Copy, Debug, Serialize)]
 pub(in crate::views) struct Direction {
@@ -31,10 +31,14 @@ impl Top {
         let mut place = Row::with_capacity(row.len() + self.order.len());
         for (direction, cell) in self.order.iter().zip(row::cells(row)) {
             place.0.push(u8::from((cell == [NULL]) != direction.nulls_first));
-            place.0.extend(row::sortable(cell).iter().map(|byte| if direction.ascends { *byte } else { !byte }));
+            let start = place.len();
+            place.append(&row::sortable(cell));
+            if !direction.ascends {
+                place.0[start..].iter_mut().for_each(|byte| *byte = !*byte);
+            }
         }
         let start = place.len();
-        place.0.extend_from_slice(&row[start - self.order.len()..]);
+        place.append(&row[start - self.order.len()..]);
         (place, start)
     }
 
@@ -42,48 +46,64 @@ impl Top {
         store.starting_with(&[]).take(self.limit).collect()
     }
 
-    fn results(&self, key: &Row, weight: i64, first: &[(Row, Entry)]) -> impl Iterator<Item = Change> {
-        let rows = first.iter().flat_map(|(place, (copies, start))| repeat_n(&place[*start..], *copies as usize));
-        (1..).zip(rows.take(self.limit)).map(move |(number, row)| {
-            let mut last = Row::default();
-            if self.is_numbered {
-                last.push_integer(number);
-            }
-            (Row::of(&[key, row, &last]), weight)
-        })
+    /// Returns the number, or else 0, and the other cells of each row that is in the result.
+    fn ranked<'p>(&self, first: impl Iterator<Item = (&'p Row, Entry)>) -> impl Iterator<Item = (i64, &'p [u8])> {
+        let rows = first.flat_map(|(place, (copies, start))| repeat_n(&place[start..], copies as usize));
+        (1..).map(|number| number * i64::from(self.is_numbered)).zip(rows.take(self.limit))
     }
+
+    /// Returns how the result changes from one list of first rows to another. Only rows that differ are copied.
+    fn difference<'p>(
+        &self,
+        key: &Row,
+        before: impl Iterator<Item = (&'p Row, Entry)>,
+        after: impl Iterator<Item = (&'p Row, Entry)>,
+    ) -> Vec<Change> {
+        let changes = self.ranked(before).map(|row| (row, -1)).chain(self.ranked(after).map(|row| (row, 1)));
+        let result = |((number, row), weight): ((i64, &[u8]), i64)| {
+            (row::with_integer(number, |last| Row::of(&[key, row, if self.is_numbered { last } else { &[] }])), weight)
+        };
+        row::net(changes.collect()).into_iter().map(result).collect()
+    }
+
+    /// No row leaves, so those beyond the limit never return, and are not stored.
+    fn append(&self, key: &Row, changes: Vec<Change>, store: &mut impl Store<Entry>) -> Result<Vec<Change>> {
+        let mut places = Vec::from_iter(changes.into_iter().map(|(row, weight)| (self.place(&row), weight)));
+        places.sort_unstable();
+        let before = self.first(store);
+        let mut after = Vec::with_capacity(self.limit.min(before.len() + places.len()) + 1);
+        after.extend(listed(&before));
+        for ((place, start), weight) in &places {
+            let at = after.partition_point(|(known, _)| *known < place);
+            match after.get_mut(at) {
+                _ if at == self.limit => break,
+                Some((known, (copies, _))) if *known == place => *copies = counted(*copies, *weight)?,
+                _ => after.insert(at, (place, (counted(0, *weight)?, *start))),
+            }
+            store.write(place.clone(), Some(after[at].1));
+            after.drain(self.limit.min(after.len())..).for_each(|(beyond, _)| store.write(beyond.clone(), None));
+        }
+        Ok(self.difference(key, listed(&before), after.into_iter()))
+    }
+}
+
+fn listed(first: &[(Row, Entry)]) -> impl Iterator<Item = (&Row, Entry)> {
+    first.iter().map(|(place, entry)| (place, *entry))
 }
 
 impl Operator for Top {
     type Entry = Entry;
 
     fn apply(&self, key: &Row, changes: Vec<Change>, store: &mut impl Store<Entry>) -> Result<Vec<Change>> {
-        let mut first = self.first(store);
-        let mut out = Vec::from_iter(self.results(key, -1, &first));
-        let changes = if self.only_appends { changes } else { row::net(changes) };
-        let places = changes.into_iter().map(|(row, weight)| (self.place(&row), weight));
         if self.only_appends {
-            let mut places = Vec::from_iter(places);
-            places.sort_unstable();
-            // No row leaves, so those beyond the limit never return.
-            for ((place, start), weight) in places {
-                let at = first.partition_point(|(known, _)| *known < place);
-                match first.get_mut(at) {
-                    _ if at == self.limit => break,
-                    Some((known, (copies, _))) if *known == place => *copies = counted(*copies, weight)?,
-                    _ => first.insert(at, (place.clone(), (counted(0, weight)?, start))),
-                }
-                store.write(place, Some(first[at].1));
-                first.drain(self.limit.min(first.len())..).for_each(|(beyond, _)| store.write(beyond, None));
-            }
-        } else {
-            for ((place, start), weight) in places {
-                let copies = counted(store.read(&place).map_or(0, |entry| entry.0), weight)?;
-                store.write(place, (copies > 0).then_some((copies, start)));
-            }
-            first = self.first(store);
+            return self.append(key, changes, store);
         }
-        out.extend(self.results(key, 1, &first));
-        Ok(row::net(out))
+        let before = self.first(store);
+        for (row, weight) in row::net(changes) {
+            let (place, start) = self.place(&row);
+            let copies = counted(store.read(&place).map_or(0, |entry| entry.0), weight)?;
+            store.write(place, (copies > 0).then_some((copies, start)));
+        }
+        Ok(self.difference(key, listed(&before), listed(&self.first(store))))
     }
 }

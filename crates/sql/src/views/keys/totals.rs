@@ -12,7 +12,7 @@ use serde::{Deserialize, Serialize};
 use super::cell::Cell;
 use super::summary::{Term, for_each_term};
 use super::{Operator, Store, added, counted};
-use crate::views::row::{self, Change, NULL, Row};
+use crate::views::row::{self, Cells, Change, NULL, Row};
 
 /// What a new result reserves for each call.
 const RESULT_BYTES: usize = 5;

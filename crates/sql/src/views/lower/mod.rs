@@ -41,6 +41,8 @@ pub(super) struct Facts {
     pub(super) definition: BTreeSet<u64>,
     /// The columns that name a closed window, each with its distance to the end in ms. All rows of a window come together.
     pub(super) bounds: Vec<(Id, u64)>,
+    /// Columns in which any two changes of a batch differ.
+    pub(super) distinct_in: Option<Vec<Id>>,
 }
 
 impl Flow<'_> {
@@ -146,6 +148,7 @@ impl<'g> Lowering<'_, 'g> {
 
     fn unnest(&self, mut flow: Flow<'g>, list: Id, element: Id) -> Flow<'g> {
         flow.facts.definition = [digest(&(&flow.facts.definition, self.columns.meanings(&[element])))].into();
+        flow.facts.distinct_in = None;
         flow.columns.push(element);
         let (at, schema) = (flow.positions(&[list])[0], self.columns.schema(&flow.columns));
         let of = DataType::List(self.columns.field(element).clone());
@@ -180,6 +183,7 @@ impl<'g> Lowering<'_, 'g> {
                 endless: one.facts.endless.or(other.facts.endless),
                 definition: [digest(&("union", one.facts.definition, other.facts.definition))].into(),
                 bounds: Vec::new(),
+                distinct_in: None,
             },
         };
         Ok(flows.into_iter().reduce(unite).expect("a union has inputs"))

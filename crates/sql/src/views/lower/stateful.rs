@@ -81,6 +81,7 @@ impl<'g> Lowering<'_, 'g> {
             endless: inputs.iter().filter(|_| is_windowed).find_map(|input| input.0.facts.endless.clone()),
             definition: [definition].into(),
             bounds: inputs.iter().filter(|_| is_windowed).flat_map(|input| input.0.facts.bounds.clone()).collect(),
+            distinct_in: None,
         };
         let (is_join, only_appends) = (inputs.len() > 1, inputs.iter().all(|input| input.0.facts.only_appends));
         let mut stage = Stage { name, inputs: Vec::new(), only_appends, is_windowed, facts };
@@ -137,6 +138,7 @@ impl<'g> Lowering<'_, 'g> {
         let mut stage = self.stage("groups", &groups.calls, vec![(flow, &keys, &arguments)])?;
         stage.facts.only_appends |= groups.only_appends && groups.calls.is_empty();
         let columns = [&keys[..], &results].concat();
+        stage.facts.distinct_in = Some(columns.clone());
         if stage.is_windowed {
             return self.run(stage, groups, columns);
         }
@@ -164,8 +166,10 @@ impl<'g> Lowering<'_, 'g> {
         let number = Vec::from_iter(needed.get(&top.number).copied());
         let operator =
             top::Top { order, limit, is_numbered: !number.is_empty(), only_appends: flow.facts.only_appends };
-        let stage = self.stage("top", &(&operator.order, limit), vec![(flow, &key, &row)])?;
-        self.run(stage, operator, [key, rest, number].concat())
+        let mut stage = self.stage("top", &(&operator.order, limit), vec![(flow, &key, &row)])?;
+        let columns = [key, rest, number].concat();
+        stage.facts.distinct_in = Some(columns.iter().copied().filter(|id| limit > 1 || *id != top.number).collect());
+        self.run(stage, operator, columns)
     }
 
     pub(super) fn join(&mut self, inputs: &[Node], join: &Join, needed: &Ids) -> Result<Flow<'g>> {

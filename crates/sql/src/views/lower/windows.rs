@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use datafusion::arrow::datatypes::{DataType, SchemaRef, TimeUnit};
+use datafusion::arrow::datatypes::{DataType, SchemaRef, TimeUnit, i256};
 use datafusion::arrow::util::display::array_value_to_string;
 use datafusion::common::{exec_err, plan_err};
 use datafusion::error::Result;
@@ -24,7 +24,10 @@ use crate::views::keys::totals::Groups;
 use crate::views::plan::columns::{Id, Ids};
 use crate::views::plan::windows::Window;
 use crate::views::plan::{Node, unsupported};
-use crate::views::row::{self, NULL, Row};
+use crate::views::row::{self, Cells, NULL, Row};
+
+/// The length of a cell with a time of this millennium.
+const BOUND_BYTES: usize = 8;
 
 impl<'g> Stage<'g> {
     fn events(&mut self) -> Result<EventStream<'g, (Row, Row)>> {
@@ -41,8 +44,8 @@ impl<'g> Stage<'g> {
 }
 
 fn with_bounds(window: event::Window, cells: &[u8]) -> Row {
-    let mut row = Row::default();
-    [window.start_ms, window.end_ms].iter().for_each(|ms| row.push_number(&(i128::from(*ms) * 1000).to_be_bytes()));
+    let mut row = Row::with_capacity(2 * BOUND_BYTES + cells.len());
+    [window.start_ms, window.end_ms].iter().for_each(|ms| row.push_wide(i256::from_i128(i128::from(*ms) * 1000)));
     row.0.extend_from_slice(cells);
     row
 }
@@ -62,14 +65,16 @@ fn as_written(columns: &SchemaRef, key: &Row) -> Result<Option<Json>> {
 }
 
 /// Removes the first cell of a row, which must have the time of its event.
-fn without_time(row: &Row, time_ms: u64, unit_ns: i128) -> Result<Row> {
-    let cell = row::cells(row).next().unwrap_or(&[NULL]);
+fn without_time(mut row: Row, time_ms: u64, unit_ns: i128) -> Result<Row> {
+    let cell = row::cells(&row).next().unwrap_or(&[NULL]);
     if cell == [NULL] || (row::number(cell).as_i128() * unit_ns).div_euclid(1_000_000) != time_ms.into() {
         return exec_err!(
             "the time column of a window differs from the event time of its record. Name the one that event_time reads"
         );
     }
-    Ok(Row::of(&[&row[cell.len()..]]))
+    let length = cell.len();
+    row.0.drain(..length);
+    Ok(row)
 }
 
 impl<'g> Lowering<'_, 'g> {
@@ -101,7 +106,7 @@ impl<'g> Lowering<'_, 'g> {
         let rows = stage.events()?.map_with_time(move |time_ms, (key, row)| {
             (
                 if is_spread { Row::of(&[&[hash::key_hash(&row) as u8]]) } else { key },
-                or_fail(without_time(&row, time_ms, unit_ns)),
+                or_fail(without_time(row, time_ms, unit_ns)),
             )
         });
         if !is_spread {

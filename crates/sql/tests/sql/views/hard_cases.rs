@@ -10,7 +10,7 @@ use millpond_sql::datafusion::arrow::array::{ArrayRef, Int64Array, RecordBatch};
 use millpond_testkit::{Collection, TestPond, json};
 use serde::de::DeserializeOwned;
 
-use super::program::{Edit, Form, Item, Program, event, fed, lines, pipeline, put, rows, view};
+use super::program::{Edit, Form, Item, Program, event, fed, lines, pipeline, put, rows, sink, view};
 use super::setting;
 use crate::{Order, assert_contains};
 
@@ -276,5 +276,25 @@ fn integers_of_each_length_keep_their_values_and_their_order() {
     for a in (0..63).filter(|bit| matches!(bit % 8, 0 | 7)).map(|bit| 1_i64 << bit).chain([i64::MAX]) {
         program.feed("t", &[put(1, "x", a), put(2, "x", !a), put(3, "x", -a), put(4, "x", a - 1)]);
         program.expect(&[&format!("{} {a} -2", !a)]);
+    }
+}
+
+#[test]
+fn the_changes_of_a_batch_have_each_row_once() {
+    let ranked = "from s qualify row_number() over (partition by c order by a desc)";
+    for (sql, expected) in [
+        ("select c, max(a) from s group by c".to_owned(), &[("x 1", -1), ("x 2", 1), ("y 2", -1), ("y 3", 1)][..]),
+        ("select max(a) from s group by c".to_owned(), &[("1", -1), ("3", 1)]),
+        (format!("select c, a {ranked} = 1"), &[("x 1", -1), ("x 2", 1), ("y 2", -1), ("y 3", 1)]),
+        (format!("select a {ranked} = 1"), &[("1", -1), ("3", 1)]),
+        (format!("select c, a {ranked} <= 2"), &[("x 2", 1), ("y 3", 1)]),
+    ] {
+        let mut program = Program::new(&[view("v", Form::Weighted, &sql)], |builder| builder);
+        let mut changes_after = |edits: &[Edit]| program.feed("s", edits).pond.tick().output(&sink("v", "out")).values;
+        let earlier = changes_after(&[put(0, "x", 1), put(0, "y", 2)]).len();
+        let changes = changes_after(&[put(0, "x", 2), put(0, "y", 3)]).split_off(earlier);
+        let mut changes: Vec<(String, i64)> = serde_json::from_value(changes.into()).unwrap();
+        changes.sort();
+        assert_eq!(Vec::from_iter(changes.iter().map(|(row, weight)| (&**row, *weight))), expected, "{sql}");
     }
 }

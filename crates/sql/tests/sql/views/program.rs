@@ -68,7 +68,7 @@ pub(super) fn view(name: &str, form: Form, sql: &str) -> Definition {
 }
 
 /// A renamed view keeps its sinks.
-fn sink(view: &str, kind: &str) -> String {
+pub(super) fn sink(view: &str, kind: &str) -> String {
     format!("{}-{kind}", view.trim_start_matches("renamed_"))
 }
 
