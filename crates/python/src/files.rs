@@ -107,6 +107,7 @@ struct Field {
     check: Option<Py<PyAny>>,
     owner: u64,
     has_hook: bool,
+    choices: Vec<String>,
 }
 
 impl Field {
@@ -120,12 +121,13 @@ impl Field {
 
     /// Returns whether the plan of the field can take what [`read`](Self::read) has returned.
     fn is_ready(&self, value: &Datum) -> bool {
-        self.check.is_none()
-            && match (value.reader().token(), self.kind.as_str()) {
-                (Ok(Token::Text(text)), "date" | "day") => is_usual_date(text),
-                (Ok(Token::Text(_)), kind) => kind != "int",
-                (token, _) => !matches!(token, Ok(Token::Tuple(_))),
-            }
+        match (value.reader().token(), self.kind.as_str()) {
+            (Ok(Token::Null), _) => true,
+            (Ok(Token::Text(text)), _) if self.check.is_some() => self.choices.iter().any(|choice| choice == text),
+            (Ok(Token::Text(text)), "date" | "day") => is_usual_date(text),
+            (Ok(Token::Text(_)), kind) => kind != "int",
+            (token, _) => !matches!(token, Ok(Token::Tuple(_))),
+        }
     }
 
     /// Returns `None` for the field's default.
@@ -153,10 +155,19 @@ impl Field {
 
 /// Returns whether a text is a date, or a time as RFC 3339 writes it, with or without the offset.
 fn is_usual_date(text: &str) -> bool {
-    let shape = Vec::from_iter(text.bytes().map(|byte| if byte.is_ascii_digit() { b'0' } else { byte }));
-    let Some(rest) = shape.strip_prefix(b"0000-00-00T00:00:00") else { return shape == b"0000-00-00" };
-    let fraction = rest.strip_prefix(b".0").map_or(0, |more| 2 + more.iter().take_while(|byte| **byte == b'0').count());
-    matches!(&rest[fraction..], b"" | b"Z" | b"+00:00" | b"-00:00")
+    fn after<'t>(shape: &[u8], text: &'t [u8]) -> Option<&'t [u8]> {
+        let (head, rest) = text.split_at_checked(shape.len())?;
+        head.iter()
+            .zip(shape)
+            .all(|(byte, like)| byte == like || (*like == b'0' && byte.is_ascii_digit()))
+            .then_some(rest)
+    }
+    let Some(rest) = after(b"0000-00-00T00:00:00", text.as_bytes()) else {
+        return after(b"0000-00-00", text.as_bytes()) == Some(b"");
+    };
+    let digits = |more: &[u8]| more.iter().take_while(|byte| byte.is_ascii_digit()).count();
+    let zone = after(b".0", rest).map_or(rest, |more| &more[digits(more)..]);
+    [&b""[..], b"Z", b"+00:00", b"-00:00"].iter().any(|shape| after(shape, zone) == Some(b""))
 }
 
 /// Returns a text that goes to the parser of its type as it is.

@@ -131,6 +131,7 @@ impl<'py> Name<'_, 'py> {
 enum Kind {
     Any,
     Scalar { class: Py<PyAny>, conversions: Py<PyDict>, what: String },
+    Text { convert: Py<PyAny>, then: Option<Py<PyAny>> },
     Choice(Py<PyDict>),
     Optional(Py<PyAny>),
     List { class: Py<PyAny>, parts: Vec<Py<PyAny>>, is_fixed: bool },
@@ -211,6 +212,16 @@ impl Plan {
                 };
                 convert.call1((&value,)).map_err(|error| without_value(error, what, &value))
             }
+            Kind::Text { convert, then } => {
+                let text = input.object()?;
+                let value = match (!text.is_none()).then(|| convert.bind(py).call1((&text,))) {
+                    Some(Err(error)) if !has_other_form(py, &error) => return Err(error),
+                    Some(Ok(value)) => value,
+                    _ => text,
+                };
+                let Some(then) = then else { return Ok(value) };
+                Input::Object(value).parse(then)
+            }
             Kind::Choice(choices) => {
                 let value = input.object()?;
                 let found =
@@ -247,14 +258,18 @@ impl Plan {
     }
 }
 
+/// Returns whether a conversion has failed for the form of its value.
+fn has_other_form(py: Python<'_>, error: &PyErr) -> bool {
+    error.is_instance_of::<PyValueError>(py)
+        || error.is_instance_of::<PyArithmeticError>(py)
+        || error.is_instance_of::<PyLookupError>(py)
+}
+
 /// Replaces the error of a conversion, which would quote the value.
 #[cold]
 fn without_value(error: PyErr, what: &str, value: &Object<'_>) -> PyErr {
     let py = value.py();
-    let is_of_value = error.is_instance_of::<PyValueError>(py)
-        || error.is_instance_of::<PyTypeError>(py)
-        || error.is_instance_of::<PyArithmeticError>(py)
-        || error.is_instance_of::<PyLookupError>(py);
+    let is_of_value = has_other_form(py, &error) || error.is_instance_of::<PyTypeError>(py);
     match value.get_type().name() {
         Ok(found) if is_of_value => PyValueError::new_err(format!("{what}, but its {found} has another form")),
         _ => error,
@@ -273,6 +288,13 @@ impl Plan {
     #[staticmethod]
     fn scalar(of: Py<PyAny>, conversions: Py<PyDict>, what: String, otherwise: Py<PyAny>) -> Self {
         Plan { kind: Kind::Scalar { class: of, conversions, what }, otherwise }
+    }
+
+    /// Converts the text of a cell, and passes the result or None on. A value that Python lacks, such as the date `infinity`, stays text.
+    #[staticmethod]
+    #[pyo3(signature = (convert, then = None))]
+    fn text(py: Python<'_>, convert: Py<PyAny>, then: Option<Py<PyAny>>) -> Self {
+        Plan { kind: Kind::Text { convert, then }, otherwise: py.None() }
     }
 
     /// Looks up a text, such as the name of a member.
@@ -337,6 +359,7 @@ impl Plan {
         match &self.kind {
             Kind::Any => {}
             Kind::Scalar { class, conversions, .. } => parts.extend([class, conversions.as_any()]),
+            Kind::Text { convert, then } => parts.extend(then.iter().chain([convert])),
             Kind::Choice(choices) => parts.push(choices.as_any()),
             Kind::Optional(plan) => parts.push(plan),
             Kind::List { class, parts: plans, .. } => parts.extend(plans.iter().chain([class])),

@@ -1,10 +1,12 @@
 """The headers and the rows of CSV files, and the cells that a spreadsheet would run."""
 
 import csv
+import enum
 import io
 import re
 from datetime import date
 from decimal import Decimal
+from typing import Literal
 
 import millpond as mp
 import pytest
@@ -138,3 +140,14 @@ def test_a_phone_number_stays_and_a_line_break_ends_no_record(tmp_path, options,
     )
     [part] = tmp_path.glob("out/batch-*/*")
     assert part.read_text().removeprefix("_1,_2\n") == line + "\n"
+
+
+class Stage(enum.Enum):
+    OPEN = "open"
+    PAID = "paid"
+
+
+def test_members_and_literals_are_read_by_value_and_by_name(tmp_path):
+    order = row(stage=Stage, size=Literal["S", "M"] | None)
+    folder = Folder(tmp_path).put("stage,size\nopen,S\nPAID,M\npaid,\n")
+    assert values(folder.read(order)) == [(Stage.OPEN, "S"), (Stage.PAID, "M"), (Stage.PAID, None)]

@@ -1,4 +1,4 @@
-"""Makes rows of the texts that Postgres sends. The type of a column decides how, or else the annotation of its field."""
+"""Plans how the texts that Postgres sends become rows. The type of a column decides, or else the annotation of its field."""
 
 import dataclasses
 import functools
@@ -6,14 +6,17 @@ import importlib
 import json
 import math
 import re
+import sys
 import typing
 from collections.abc import Mapping
 from datetime import date, datetime, time, timedelta
 from decimal import Decimal
-from typing import Any
+from typing import Any, NoReturn
 from uuid import UUID
 
 from millpond import _codec, _libraries, _millpond, _parse, _rows, _typed, _types
+from millpond._millpond import Plan
+from millpond._parse import Parse
 from millpond.errors import ConfigurationError, _Document
 from millpond.legacy.releases import NEW, Flags
 
@@ -40,9 +43,13 @@ _BITS = range(1560, 1564)
 _MONEY = 790, 791
 
 
-def _padded(text: str) -> str:
+def _of_iso(cls: type[time | datetime]) -> Parse:
     """Python 3.10 needs six digits after the point, and the minutes of an offset."""
-    return re.sub(r"[+-]\d\d$", r"\g<0>:00", re.sub(r"\.\d+", lambda fraction: fraction[0].ljust(7, "0"), text))
+
+    def padded(text: str) -> str:
+        return re.sub(r"[+-]\d\d$", r"\g<0>:00", re.sub(r"\.\d+", lambda fraction: fraction[0].ljust(7, "0"), text))
+
+    return cls.fromisoformat if sys.version_info >= (3, 11) else lambda text: cls.fromisoformat(padded(text))
 
 
 def _interval(text: str) -> timedelta:
@@ -51,17 +58,17 @@ def _interval(text: str) -> timedelta:
     return timedelta(seconds=parts[0], microseconds=parts[1] // 1000)
 
 
-_OF_TEXT: dict[type, _parse.Parse] = {
+_OF_TEXT: dict[type, Parse] = {
     bool: {"t": True, "f": False}.__getitem__,
     bytes: lambda text: bytes.fromhex(text.split("\\x")[1]),
     date: date.fromisoformat,
-    time: lambda text: time.fromisoformat(_padded(text)),
-    datetime: lambda text: datetime.fromisoformat(_padded(text)),
+    time: _of_iso(time),
+    datetime: _of_iso(datetime),
     timedelta: _interval,
 }
 
 
-def _array(type_id: int, element: _parse.Parse, text: str) -> list[Any]:
+def _array(type_id: int, element: Parse, text: str) -> list[Any]:
     if (parts := _millpond.postgres_elements(type_id, text)) is None:
         raise ValueError("it is not an array")
     parse = functools.partial(_array, type_id, element) if text.endswith("}}") else element
@@ -81,56 +88,72 @@ class _Column:
         self._number: Any = _finite if Decimal not in classes else Decimal if library else _libraries.Number
         self._annotation, self._has_aliases = annotation, any(map(_libraries.aliases_of, classes))
 
-    def read(self, cell: Cell, is_key: bool = False) -> Any:
-        name, type_id, text = cell
-        try:
-            if is_key and text is not None and self._number is _finite and self._wanted is Any and type_id in _IDS[_Document]:
-                return self._values.parse(json.loads(text, parse_float=_exact))
-            value = None if text is None else self._plain(name, type_id, text)
-            if is_key or not self._library:
-                return self._values.parse(value)
-            if self._has_aliases:
-                value = _libraries.with_changes(value, [self._annotation], _libraries.with_aliases)
-            # A library checks the whole row, after the validators of the class.
-            return value
-        except (TypeError, ValueError) as error:
-            raise ValueError(f"column {name}: {str(error).replace('the record', 'the value', 1)}") from error
-
-    def _plain(self, column: str, type_id: int, text: str) -> Any:
+    def plan(self, name: str, type_id: int, is_key: bool) -> Parse:
+        """Returns the parser of a column's texts, and of None."""
+        # A library checks the whole row, after the validators of the class.
+        then = self._values.plan if is_key or not self._library else self._with_aliases if self._has_aliases else None
+        if is_key and self._number is _finite and self._wanted is Any and type_id in _IDS[_Document]:
+            return Plan.text(functools.partial(json.loads, parse_float=_exact), then)
         if self._wanted is str and not self._is_list:
-            return text
-        if type_id in _KINDS:
-            cls, is_array = _KINDS[type_id]
-        elif self._is_list and text.endswith("]"):
-            cls, is_array = _Document, False
-        else:
-            cls, is_array = self._wanted if self._wanted in _IDS else str, self._is_list and text.endswith("}")
-        if type_id in _MONEY and self._wanted in (int, float, Decimal) and not self._library:
-            raise ValueError("money is a text in the locale of the server. Annotate it as str, or make the column a numeric")
-        if type_id in _BITS and self._wanted in (int, float, Decimal):
-            text = re.sub("[01]+", lambda bits: str(int(bits[0], 2)), text)
-        if is_array:
-            return _array(type_id, functools.partial(self._scalar, column, str if self._wanted is str else cls), text)
-        return self._scalar(column, cls, text)
+            return Plan.text(str, then)
+        cls, is_array = _KINDS.get(type_id, (self._wanted if self._wanted in _IDS else str, False))
+        convert = self._conversion(name, type_id, str if is_array and self._wanted is str else cls)
+        if not (is_array or (self._is_list and type_id not in _KINDS)):
+            return Plan.text(convert, then)
+        one, document = Plan.text(convert), Plan.text(self._conversion(name, type_id, _Document))
 
-    def _scalar(self, column: str, cls: type, text: str) -> Any:
-        """A value that Python lacks, such as the date `infinity`, stays text."""
-        try:
-            value = json.loads(text, parse_float=self._number) if cls is _Document else _OF_TEXT.get(cls, cls)(text)
-        except (ArithmeticError, LookupError, ValueError):
-            if cls is timedelta and self._wanted is timedelta and self._library == "pydantic" and text.startswith("P"):
-                self._refuse_duration(column, "months or years have no fixed length. Annotate the field as str")
-            return text
+        def of_list(text: str | None) -> Any:
+            """The ids of users' types do not say whether they are arrays."""
+            if text is not None and (is_array or text.endswith("}")):
+                value = _array(type_id, one, text)
+            else:
+                value = (document if text and text.endswith("]") else one)(text)
+            return then(value) if then else value
+
+        return of_list
+
+    def _with_aliases(self, value: Any) -> Any:
+        return _libraries.with_changes(value, [self._annotation], _libraries.with_aliases)
+
+    def _conversion(self, column: str, type_id: int, cls: type) -> Parse:
+        wants_number = self._wanted in (int, float, Decimal)
+        if type_id in _MONEY and wants_number and not self._library:
+            return _refuse_money
+        if type_id in _BITS and wants_number:
+            return lambda bits: self._wanted(int(bits, 2))
+        if cls is _Document:
+            return functools.partial(json.loads, parse_float=self._number)
+        if cls is timedelta and self._wanted is timedelta and self._library == "pydantic":
+            return functools.partial(self._fixed_duration, column)
         if cls is int and self._wanted is timedelta and not self._library:
-            self._refuse_duration(column, "an integer has no unit. Annotate the field as int")
-            return timedelta(microseconds=value)
-        if cls is Decimal and self._wanted is float and value.is_finite():
-            _finite(text)
-        return value
+            return functools.partial(self._microseconds, column)
+        return _within_floats if cls is Decimal and self._wanted is float else _OF_TEXT.get(cls, cls)
+
+    def _fixed_duration(self, column: str, text: str) -> timedelta:
+        try:
+            return _interval(text)
+        except (ArithmeticError, ValueError):
+            if text.startswith("P"):
+                self._refuse_duration(column, "months or years have no fixed length. Annotate the field as str")
+            raise
+
+    def _microseconds(self, column: str, text: str) -> timedelta:
+        self._refuse_duration(column, "an integer has no unit. Annotate the field as int")
+        return timedelta(microseconds=int(text))
 
     def _refuse_duration(self, column: str, why: str) -> None:
         if not self._is_replay():
             raise ConfigurationError(f"column {column} is no timedelta: {why}, and convert it in a map")
+
+
+def _refuse_money(_: str) -> NoReturn:
+    raise TypeError("money is a text in the locale of the server. Annotate it as str, or make the column a numeric")
+
+
+def _within_floats(text: str) -> Decimal:
+    if (number := Decimal(text)).is_finite():
+        _finite(text)
+    return number
 
 
 def _finite(text: str) -> float:
@@ -162,16 +185,30 @@ class Rows:
         self._other = _Column([Any, *typing.get_args(annotation)][-1] if cls is dict else Any, None, flags)
         self._takes_all = cls is dict or getattr(cls, "model_config", {}).get("extra") == "allow"
         self.warnings = [f"column {name}: {warning}" for name, column in self._columns.items() for warning in column.warnings]
+        self._plan = functools.cache(self._planned)
+
+    def _planned(self, name: str, type_id: int, is_key: bool) -> Parse | None:
+        return self._columns.get(name, self._other).plan(name, type_id, is_key) if is_key or self.takes(name) else None
+
+    def _read(self, cells: list[Cell], is_key: bool) -> dict[str, Any]:
+        values = {}
+        for name, type_id, text in cells:
+            try:
+                if plan := self._plan(name, type_id, is_key):
+                    values[name] = plan(text)
+            except (TypeError, ValueError) as error:
+                raise ValueError(f"column {name}: {str(error).replace('the record', 'the value', 1)}") from error
+        return values
 
     def takes(self, column: str) -> bool:
         return self._takes_all or column in self._columns
 
     def key(self, cells: list[Cell]) -> Any:
-        parts = tuple(_hashable(self._columns.get(cell[0], self._other).read(cell, is_key=True)) for cell in cells)
+        parts = tuple(map(_hashable, self._read(cells, True).values()))
         return parts[0] if len(parts) == 1 else parts or None
 
     def columns(self, cells: list[Cell]) -> dict[str, Any]:
-        return {cell[0]: self._columns.get(cell[0], self._other).read(cell) for cell in cells if self.takes(cell[0])}
+        return self._read(cells, False)
 
     def row(self, cells: list[Cell]) -> Any:
         return _maker(self._class)(self.columns(cells))
@@ -193,7 +230,7 @@ def _fields(cls: Any) -> dict[str, str]:
 
 
 @functools.lru_cache(maxsize=256)
-def _maker(cls: Any) -> _parse.Parse:
+def _maker(cls: Any) -> Parse:
     if issubclass(cls, dict):
         return functools.partial(_with_keys, _types.required_keys(cls) if _types.is_typed_dict(cls) else set())
     if (name := _libraries.library_of(cls)) is None:

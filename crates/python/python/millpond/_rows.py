@@ -2,6 +2,7 @@
 
 import contextlib
 import dataclasses
+import enum
 import functools
 import json
 import operator
@@ -47,6 +48,8 @@ class Field(NamedTuple):
     """Whether a validator gets the cell before its type does."""
     plain_options: tuple[Any, ...] = ()
     """Its types, if none of them has parts or code of the program."""
+    choices: tuple[str, ...] = ()
+    """The texts of its members and literals, which need no `check`."""
 
 
 def options_of(annotation: Any) -> list[Any]:
@@ -64,7 +67,17 @@ def _field(name: str, annotation: Any, has_default: bool = False) -> Field:
     check = _parse.Parser(annotation).parse if kind == "other" or len(kinds) > 1 else None
     kind = "day" if kind == "date" and datetime not in options else kind
     is_plain = all(one in _PLAIN or typing.get_origin(one) is typing.Literal for one in options)
-    return Field(name, kind, type(None) in options, has_default, check, plain_options=tuple(options) if is_plain else ())
+    field = Field(name, kind, type(None) in options, has_default, check, plain_options=tuple(options) if is_plain else ())
+    return field._replace(choices=_choices(options))
+
+
+def _choices(options: list[Any]) -> tuple[str, ...]:
+    only, *others = [one for one in options if one is not type(None)] or [None]
+    if isinstance(only, enum.EnumMeta):
+        texts = [member.value for member in only.__members__.values()]
+    else:
+        texts = list(typing.get_args(only)) if typing.get_origin(only) is typing.Literal else []
+    return () if others else tuple(text for text in texts if type(text) is str)
 
 
 def columns_of(cls: Any) -> dict[str, str]:

@@ -77,6 +77,11 @@ class Values(_parse.Parser):
         plain = _types.without_none(annotation) if typing.get_origin(annotation) in _types.UNIONS else [annotation]
         self.format = "text" if list(plain) == [str] else "bytes" if list(plain) == [bytes] else "json"
 
+    @property
+    def plan(self) -> Parse:
+        """Like `parse`, for a value that is neither a document nor twofold."""
+        return self.parse if self.needs_names else self._of_value
+
     def parse(self, value: Any) -> Any:
         if type(value) is _Twofold:
             return _parse.either(*(functools.partial(self._of_forms, parses) for parses in (False, True)), error_of=1)(value)
