@@ -68,8 +68,8 @@ test-alerts: setup-test ## pipelines in trouble make Prometheus fire the alerts;
 test-scripts: setup-python
 	PYTHONDONTWRITEBYTECODE=1 timeout 900 scripts/python-tool pytest --quiet -p no:cacheprovider scripts/tests
 
-example-service: setup-prebuilt ## the chaos suite on the service of fault-injection/example-service
-	$(TEST_OUTSIDE) fault-injection/example-service/Cargo.toml --all-features
+example-service: setup-prebuilt ## the chaos suite on the service of testing/example-service
+	$(TEST_OUTSIDE) testing/example-service/Cargo.toml --all-features
 
 example-postgres-to-delta: setup-prebuilt+postgres ## joins a stream with a Postgres table, and writes a Delta table
 	$(CARGO) run -p millpond-postgres --example postgres_to_delta
@@ -93,12 +93,12 @@ soak: setup-rust ## that service through a simulated month of troubles; plots in
 		MILLPOND_NATIVE=none $(TEST_OUTSIDE) examples/axum/Cargo.toml -- --ignored --nocapture
 
 # A workspace of its own. Both goals build all members, so that DataFusion is built once.
-SQL := --manifest-path crates/sql/Cargo.toml --workspace --target-dir "$${CARGO_TARGET_DIR:-$(CURDIR)/target}"
+SQL := --manifest-path addons/sql/Cargo.toml --workspace --target-dir "$${CARGO_TARGET_DIR:-$(CURDIR)/target}"
 
-sql-build: setup-prebuilt ## compile crates/sql and its tests, with the lints
+sql-build: setup-prebuilt ## compile addons/sql and its tests, with the lints
 	$(BUILD) $(LINT) $(CARGO) test $(SQL) --no-run
 
-sql: setup-prebuilt+postgres ## the tests of crates/sql and of its example for Postgres clients
+sql: setup-prebuilt+postgres ## the tests of addons/sql and of its example for Postgres clients
 	$(THREADS) $(LINT) $(CARGO) test $(SQL) --no-fail-fast
 
 sql-oracle: setup-prebuilt ## compare generated views and queries with DuckDB; QUERIES=20000 SEED=0
@@ -127,20 +127,20 @@ bench-python: wheel ## the Python package beside Bytewax, Pathway, Quix Streams 
 	$(CARGO) build --release -p millpond-benches
 	target=$${CARGO_TARGET_DIR:-$(CURDIR)/target} && python3 -m venv "$$target/peers" && \
 		"$$target/peers/bin/pip" install --quiet bytewax==0.21.1 pathway==0.33.0 quixstreams==3.28.1 pyspark==4.3.0 numpy && \
-		python3 -m venv "$$target/python" && "$$target/python/bin/pip" install --quiet --requirement crates/python/requirements.txt && \
+		python3 -m venv "$$target/python" && "$$target/python/bin/pip" install --quiet --requirement addons/python/requirements.txt && \
 		"$$target/python/bin/pip" install --quiet --force-reinstall "$$target"/wheels/*.whl && \
-		"$$target/python/bin/python" crates/python/benches/speed.py --peers "$$target/peers/bin/python" $(ARGS)
+		"$$target/python/bin/python" addons/python/benches/speed.py --peers "$$target/peers/bin/python" $(ARGS)
 
 bench-memory: ## the peak memory of Python programs that multiply their input, against their limit; SHAPES="join delta"
 	$(MAKE) python ARGS=tests/test_version.py
-	"$${CARGO_TARGET_DIR:-target}/python/bin/python" crates/python/benches/memory.py $(SHAPES)
+	"$${CARGO_TARGET_DIR:-target}/python/bin/python" addons/python/benches/memory.py $(SHAPES)
 
 examples: setup-prebuilt ## the example programs, into target/release/examples
 	$(CARGO) build --release --examples --all-features
 
 bench-graph: setup-prebuilt+reference ## graph algorithms beside networkx
 	program=$$($(CARGO) test --release -p millpond-graph --features millpond/rocksdb --test graph --no-run --message-format json-render-diagnostics | \
-		grep -o '"executable":"[^"]*' | cut -d '"' -f 4) && scripts/python crates/graph/reference/speed.py "$$program"
+		grep -o '"executable":"[^"]*' | cut -d '"' -f 4) && scripts/python addons/graph/reference/speed.py "$$program"
 
 # With the RocksDB that users get.
 bench: setup-build+kafka ## a benchmark; ARGS="keyed-count --against previous.json"
@@ -153,7 +153,7 @@ bench-nexmark: setup-prebuilt ## Nexmark in process beside dbsp; ARGS="--events 
 		"$$target/release/bench-nexmark" --in-process --dbsp "$$target/dbsp/release/nexmark-dbsp" $(ARGS)
 
 bench-views: setup-prebuilt+kafka ## Nexmark from Kafka in Rust and as views of SQL, beside Flink; ARGS="--events 2000000 4 9 19" or ARGS=growth
-	cp crates/sql/Cargo.lock benches/views
+	cp addons/sql/Cargo.lock benches/views
 	$(CARGO) run --release --manifest-path benches/views/Cargo.toml --target-dir "$${CARGO_TARGET_DIR:-target}/views" -- --flink benches/flink/run $(ARGS)
 
 bench-wide: wheel ## every operator, source and sink from Rust, SQL and Python, beside plain loops; ARGS="large fold_state"
@@ -161,9 +161,9 @@ bench-wide: wheel ## every operator, source and sink from Rust, SQL and Python, 
 	$(CARGO) run --release -p millpond-benches --bin bench-wide -- $(ARGS)
 	$(MAKE) bench-views ARGS="wide $(ARGS)"
 	target=$${CARGO_TARGET_DIR:-target} && python3 -m venv "$$target/python" && \
-		"$$target/python/bin/pip" install --quiet --requirement crates/python/requirements.txt && \
+		"$$target/python/bin/pip" install --quiet --requirement addons/python/requirements.txt && \
 		"$$target/python/bin/pip" install --quiet --force-reinstall "$$target"/wheels/*.whl && \
-		"$$target/python/bin/python" crates/python/benches/wide.py $(ARGS)
+		"$$target/python/bin/python" addons/python/benches/wide.py $(ARGS)
 
 bench-service: setup-prebuilt+kafka ## requests, silence, starts and backlogs; ARGS="requests 1 64"
 	$(CARGO) run --release -p millpond-benches --bin bench-service -- $(ARGS)
@@ -175,7 +175,7 @@ bench-peers: setup-prebuilt ## the README's comparison with Kafka Streams and Fl
 bench-ml: setup-reference+kafka ## machine learning beside River and Spark
 	program=$$(MILLPOND_NATIVE=none $(CARGO) test --release -p millpond-ml --test ml --no-run --message-format json-render-diagnostics | \
 		grep -o '"executable":"[^"]*' | cut -d '"' -f 4) && \
-		for script in crates/ml/reference/speed*.py; do scripts/python --spark "$$script" "$$program" || exit; done
+		for script in addons/ml/reference/speed*.py; do scripts/python --spark "$$script" "$$program" || exit; done
 
 # The dev profile and the features of the workspace: it is there when the tests have run.
 chaos: setup-prebuilt+postgres+objects+mqtt ## faults at random; KILLS=100, MINUTES=10, SEED=1, FAULT=list, VICTIM=list, ARGS="--soak-minutes 30"
@@ -233,8 +233,8 @@ check: fmt lint-python clippy doc book deny package ## format, lints, docs, book
 
 fmt: setup-rust
 	cargo fmt --all --check
-	cargo fmt --manifest-path crates/sql/Cargo.toml -p millpond-sql -p state-over-postgres --check
-	cargo fmt --manifest-path crates/python/Cargo.toml --check
+	cargo fmt --manifest-path addons/sql/Cargo.toml -p millpond-sql -p state-over-postgres --check
+	cargo fmt --manifest-path addons/python/Cargo.toml --check
 
 lint-python: setup-python
 	scripts/lint-python
@@ -254,7 +254,7 @@ advisories: setup-rust ## look for known vulnerabilities of the dependencies; ne
 
 features: setup-prebuilt+jq check-macos ## compile each Cargo feature alone, all crates with the oldest Rust, and for macOS
 	scripts/features
-	$(CARGO) check --locked --manifest-path crates/python/Cargo.toml --target-dir "$${CARGO_TARGET_DIR:-target}"
+	$(CARGO) check --locked --manifest-path addons/python/Cargo.toml --target-dir "$${CARGO_TARGET_DIR:-target}"
 	scripts/oldest-rust
 
 check-macos: setup-macos ## compile the build without C for macOS; links and runs nothing

@@ -23,7 +23,7 @@ impl Flink {
         writeln!(requests, "{query} {backend} {} {} {}", input.topic, input.is_checked, place.path().display())?;
         BufReader::new(answers).read_line(&mut answer)?;
         // Flink drops the open windows by its clock at the end of the input.
-        finish("Flink", query, &answer, Some(input).filter(|_| query != 12), place.path())
+        finish("Flink", query, &answer, (query != 12).then_some(input), place.path())
     }
 }
 

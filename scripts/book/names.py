@@ -28,7 +28,7 @@ def defined(tree: Path) -> set[str]:
         methods = [name for trait in RUST_TRAIT.findall(text) for name in re.findall(r"^    fn (\w+)", trait, re.MULTILINE)]
         names |= {f"rust {name}" for name in RUST_ITEM.findall(text) + methods}
         names |= {f"metric {name}" for name in re.findall(r'"(millpond_\w+)"', text)}
-    for text in sources(tree, "crates/python/python/millpond/[a-z]*.py"):
+    for text in sources(tree, "addons/python/python/millpond/[a-z]*.py"):
         for node in ast.walk(ast.parse(text)):
             if isinstance(node, ast.ClassDef):
                 names.add(f"python {node.name}")

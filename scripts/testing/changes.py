@@ -37,7 +37,7 @@ def changed_files(since: str, root: Path = ROOT) -> list[str]:
 @cache
 def packages() -> dict[Package, set[str]]:
     """Returns each package with all its jobs."""
-    outside = {package: {f"{Path(path).name}/"} for path in (*OUTSIDE, "crates/python") for package in members(path)}
+    outside = {package: {f"{Path(path).name}/"} for path in (*OUTSIDE, "addons/python") for package in members(path)}
     return {package: {program.name for program in package.programs} for package in members()} | outside
 
 
@@ -45,7 +45,7 @@ def packages() -> dict[Package, set[str]]:
 def references() -> list[tuple[Path, Path]]:
     """Returns each source with the files and folders that it includes, and with the pages that it names."""
     found = []
-    for source in filter(Path.exists, (ROOT / name for name in git("ls-files", "-z", "*.rs", "crates/python/tests/*.py"))):
+    for source in filter(Path.exists, (ROOT / name for name in git("ls-files", "-z", "*.rs", "addons/python/tests/*.py"))):
         text = source.read_text()
         included = re.findall(r'(?:#\[path = |include(?:_str|_bytes)?!\(\s*)"(.+?)"', text)
         found += [(source, (source.parent / name).resolve()) for name in included]

@@ -12,7 +12,7 @@ from pathlib import Path
 from threading import Event
 
 DEPTH = max(1, float(os.environ.get("MILLPOND_DEPTH", 1)))
-# pytest has its own limit for a test, in crates/python/pyproject.toml.
+# pytest has its own limit for a test, in addons/python/pyproject.toml.
 TEST_LIMIT_SECONDS = 15 * 60 * DEPTH
 JOB_LIMIT_SECONDS = 80 * 60 * DEPTH
 

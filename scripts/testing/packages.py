@@ -9,7 +9,7 @@ from typing import Any
 
 ROOT = Path(__file__).resolve().parents[2]
 # Packages outside of the workspace, as a user's are. The last ones are built while the tests of SQL run.
-OUTSIDE = ("fault-injection/example-service", "crates/sql", "examples/operators", "examples/nats", "examples/axum")
+OUTSIDE = ("testing/example-service", "addons/sql", "examples/operators", "examples/nats", "examples/axum")
 # These jobs start the binaries and examples of the workspace.
 START_PROGRAMS = ("tests/programs", "postgres/capture", "python/pytest")
 

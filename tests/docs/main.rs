@@ -46,7 +46,7 @@ fn files(directory: &Path, extension: &str) -> Vec<PathBuf> {
 }
 
 fn source_files() -> Vec<PathBuf> {
-    let folders = ["crates", "tests", "fault-injection", "benches", "examples/gallery", "examples/own-loop"];
+    let folders = ["crates", "tests", "testing/fault-injection", "benches", "examples/gallery", "examples/own-loop"];
     folders.iter().flat_map(|folder| files(&root().join(folder), "rs")).collect()
 }
 
@@ -121,13 +121,13 @@ fn the_tests_that_documents_name_exist() {
             tests.extend(name.and_then(|name| name.split('(').next()).map(str::to_owned));
         }
     }
-    for path in files(&root().join("crates/python/tests"), "py") {
+    for path in files(&root().join("addons/python/tests"), "py") {
         let text = fs::read_to_string(path).expect("a test");
         tests.extend(text.split("def ").filter_map(|rest| Some(rest.split_once('(')?.0.to_owned())));
     }
     let mut named = 0;
     for Document { path, text } in documents() {
-        for cell in ["tests", "tests in `crates/python/tests`"].into_iter().flat_map(|heading| column(&text, heading)) {
+        for cell in ["tests", "tests in `addons/python/tests`"].into_iter().flat_map(|heading| column(&text, heading)) {
             let names = code(&cell);
             assert!(!names.is_empty(), "{}: a guarantee without a test: {cell}", path.display());
             for name in names {

@@ -43,7 +43,7 @@ impl BatchLog for SmallDisk {
 
     fn append(&self, entry: &LogEntry) -> Result<BlockId> {
         let less = |room: u64| room.checked_sub(1);
-        match self.room.fetch_update(Ordering::SeqCst, Ordering::SeqCst, less) {
+        match self.room.try_update(Ordering::SeqCst, Ordering::SeqCst, less) {
             Ok(_) => self.log.append(entry),
             Err(_) => Err(Error::new(ErrorKind::Retry, "the test made the disk full")),
         }

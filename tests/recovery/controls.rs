@@ -1,4 +1,4 @@
-//! Negative controls (`fault-injection/src/controls.rs`): the kills and faults that find nothing in the unchanged
+//! Negative controls (`testing/fault-injection/src/controls.rs`): the kills and faults that find nothing in the unchanged
 //! program must detect each rule that is broken on purpose.
 
 use std::collections::BTreeSet;

@@ -7,7 +7,7 @@ use std::process::ExitCode;
 use clap::Args;
 use millpond::inspect::{SavedEntry, SavedState, read_state};
 use millpond::{Error, ErrorKind, Result};
-use millpond_local::export_csv_row;
+use millpond_files::export_csv_row;
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 use serde::Serialize;
 

@@ -211,7 +211,7 @@ mod tests {
         assert_eq!(listed.len(), NAMES.len(), "a name is listed twice");
         let crates = Path::new(env!("CARGO_MANIFEST_DIR")).parent().expect("the folder of the crates");
         // Controls that wrap a trait are there.
-        let mut found = points_in(&crates.join("../fault-injection/src"));
+        let mut found = points_in(&crates.join("../testing/fault-injection/src"));
         for entry in fs::read_dir(crates).expect("the folder of the crates") {
             let sources = entry.expect("a crate").path().join("src");
             if sources.is_dir() {

@@ -12,7 +12,7 @@ use millpond_connector::{Error, Result};
 use millpond_engine::ClusterStatus;
 use millpond_engine::orders::{GivenOrder, Order};
 use millpond_kafka::{KafkaConnection, KafkaTasks};
-use millpond_local::LocalFiles;
+use millpond_files::LocalFiles;
 
 /// Lets several processes share an application, on any machine. Plans are kept in Kafka, and checkpoints in an object store or a
 /// shared directory.

@@ -15,7 +15,7 @@ use crate::Result;
 
 /// The connectors of this crate.
 const CONNECTORS: &[&dyn Inspect] = &[
-    &millpond_local::InspectFiles,
+    &millpond_files::InspectFiles,
     #[cfg(feature = "kafka")]
     &millpond_kafka::InspectKafka,
 ];
@@ -61,5 +61,5 @@ pub fn inspect(directory: &Path) -> Result<Inspection> {
 /// # Errors
 /// [`Restore`](crate::ErrorKind::Restore) if the cursor is corrupt, with its path. Also fails if it cannot be read.
 pub fn committed_to_files(output: &Path) -> Result<Option<crate::sink::Cursor>> {
-    millpond_local::committed_in(output)
+    millpond_files::committed_in(output)
 }

@@ -71,7 +71,7 @@ pub mod batch {
 pub mod source {
     pub use crate::ask::{Ask, Asker, requests};
     pub use millpond_connector::source::*;
-    pub use millpond_local::{
+    pub use millpond_files::{
         ChannelSource, Csv, DateOrder, DecimalMark, Encoding, FileSource, Push, PushAll, Pusher, Queue, QueueSource,
         Quotes, Receiver, ReceiverHandle, ReceiverSource, SocketReceiver, SocketSource, TextFiles, Through, channel,
     };
@@ -80,7 +80,7 @@ pub mod source {
 /// The file sink, and the traits for writing your own sink.
 pub mod sink {
     pub use millpond_connector::sink::*;
-    pub use millpond_local::{CsvCells, FileSink};
+    pub use millpond_files::{CsvCells, FileSink};
 }
 
 /// Event time: watermarks, windows over the times of records, and late records.
@@ -110,7 +110,7 @@ pub mod cluster_storage {
 /// Stored files: what the file source can read, on a local disk or in a store of your own.
 pub mod files {
     pub use millpond_connector::files::*;
-    pub use millpond_local::LocalFiles;
+    pub use millpond_files::LocalFiles;
 }
 
 /// The items that most programs need.

@@ -44,7 +44,7 @@ impl Fault {
         let fewer = |left: u32| left.checked_sub(1);
         if here != Some(self.place)
             || std::thread::panicking()
-            || self.left.fetch_update(Ordering::SeqCst, Ordering::SeqCst, fewer).is_err()
+            || self.left.try_update(Ordering::SeqCst, Ordering::SeqCst, fewer).is_err()
         {
             return Ok(());
         }

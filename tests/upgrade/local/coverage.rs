@@ -160,7 +160,7 @@ fn every_stateful_operator_source_and_sink_has_a_killed_and_a_stopped_fixture() 
 
 #[test]
 fn a_test_continues_every_fixture() {
-    let files = ["tests/upgrade", "crates/sql/tests/sql/upgrade.rs", "crates/sql/tests/sql/view_upgrade.rs"]
+    let files = ["tests/upgrade", "addons/sql/tests/sql/upgrade.rs", "addons/sql/tests/sql/view_upgrade.rs"]
         .map(|path| sources(&root().join(path)));
     let code: String = files.into_iter().flatten().map(|(_, text)| text).collect();
     for commit in sets() {

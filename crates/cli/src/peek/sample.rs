@@ -6,8 +6,8 @@ use std::path::Path;
 use chrono::{DateTime, FixedOffset, NaiveDate, NaiveDateTime};
 use millpond::Result;
 use millpond::source::{Csv, Json, RecordRef};
-use millpond_local::file_records::FileRecords;
-use millpond_local::{Cell, DecodeRow, Row};
+use millpond_files::file_records::FileRecords;
+use millpond_files::{Cell, DecodeRow, Row};
 use serde_json::{Map, Value};
 
 use super::settings::Setting;

@@ -37,7 +37,7 @@ impl Storage {
     /// Reserves bytes from the limit. Returns false if not enough are left.
     pub(crate) fn reserve(&self, bytes: u64) -> bool {
         let within = |used: u64| used.checked_add(bytes).filter(|used| *used <= self.limit_bytes);
-        self.used_bytes.fetch_update(Ordering::Relaxed, Ordering::Relaxed, within).is_ok()
+        self.used_bytes.try_update(Ordering::Relaxed, Ordering::Relaxed, within).is_ok()
     }
 
     pub(crate) fn give_back(&self, bytes: u64) {

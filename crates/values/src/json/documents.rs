@@ -47,7 +47,7 @@ impl Documents<'_> {
         text: &str,
         parser: D,
     ) -> impl Deserializer<'de, Error = Failure<D::Error>> {
-        self.texts.borrow_mut().extend(text.bytes().chain([b' ']));
+        self.texts.borrow_mut().extend(text.bytes().chain(*b" "));
         Watched(parser, self.pass)
     }
 }

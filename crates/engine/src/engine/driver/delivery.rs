@@ -262,7 +262,7 @@ impl Driver {
         let fenced = self.fence_again(|_| ())?;
         self.outputs.take_cursors(fenced, self.journal.manifest.batch);
         // The answer to a commit may be an error although it has taken place.
-        Ok(Some(error).filter(|_| self.outputs.sinks[sink].cursor.as_ref().is_none_or(|cursor| cursor.batch < batch)))
+        Ok(self.outputs.sinks[sink].cursor.as_ref().is_none_or(|cursor| cursor.batch < batch).then_some(error))
     }
 
     /// Returns the first refused row of the sink without whose rows the others pass. It must be able to try rows without showing them,

@@ -56,7 +56,7 @@ impl Driver {
     pub(super) fn suspects(&mut self, suspect: Suspect) -> bool {
         let is_new = self.on_call.searched.as_ref().is_none_or(|(searched, _)| *searched != suspect);
         self.on_call.suspect =
-            Some(suspect).filter(|_| is_new && self.machine.is_live() && self.allowance(suspect.batch).is_some());
+            (is_new && self.machine.is_live() && self.allowance(suspect.batch).is_some()).then_some(suspect);
         self.on_call.suspect.is_some()
     }
 

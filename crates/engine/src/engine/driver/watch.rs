@@ -46,7 +46,7 @@ impl Driver {
     pub(super) fn free_bytes(&self) -> Option<u64> {
         // A simulation's directory is not on this disk.
         let disk = self.clock.runtime.has_threads().then(|| rustix::fs::statvfs(self.state.directory.path()))?.ok()?;
-        Some(disk.f_bavail * disk.f_frsize).filter(|_| disk.f_blocks > 0)
+        (disk.f_blocks > 0).then_some(disk.f_bavail * disk.f_frsize)
     }
 
     /// Follows a step of the wall clock. One forward is like downtime.

@@ -45,7 +45,7 @@ impl Arrivals for ArrivalTimes {
     fn note(&self) -> Option<LogEntry> {
         let now = self.now();
         let next = |due_ms| (now.as_ms() >= due_ms).then_some(now.as_ms() + self.gap_ms);
-        self.due_ms.fetch_update(Ordering::Relaxed, Ordering::Relaxed, next).ok().map(|_| plans::arrival(now))
+        self.due_ms.try_update(Ordering::Relaxed, Ordering::Relaxed, next).ok().map(|_| plans::arrival(now))
     }
 
     fn noted(&self, block: BlockId) -> Option<BatchTime> {

@@ -221,7 +221,7 @@ impl Outputs {
         cursors.sort_by_key(|(sink, _)| self.rank(*sink));
         self.committer.ask(|answer| Order::CommitNow { batch, cursors: cursors.clone(), positions, answer })??;
         for (number, cursor) in cursors {
-            self.sinks[number].cursor = Some(cursor).filter(|_| self.sinks[number].keeps_cursors());
+            self.sinks[number].cursor = self.sinks[number].keeps_cursors().then_some(cursor);
         }
         Ok(())
     }

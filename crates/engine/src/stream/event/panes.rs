@@ -80,7 +80,7 @@ pub(super) struct Panes<A> {
 }
 
 /// With tumbling windows, a key rarely has more than the current pane and the one that waits for the watermark.
-type Few<T> = SmallVec<[T; 2]>;
+type Few<T> = SmallVec<T, 2>;
 
 fn as_list<T: Serialize, S: Serializer>(few: &Few<T>, to: S) -> Result<S::Ok, S::Error> {
     few.as_slice().serialize(to)

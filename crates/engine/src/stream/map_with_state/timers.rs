@@ -54,7 +54,7 @@ impl<'g, K: Key, V: Send + 'static> DStream<'g, (K, V)> {
 /// Maximum time between two looks at a timer that waits for the clock, which may be set right meanwhile.
 const HELD_MS: u64 = 60_000;
 
-type Encoded = SmallVec<[u8; 16]>;
+type Encoded = SmallVec<u8, 16>;
 
 /// The timers of a partition during a batch.
 struct Timers {

@@ -25,7 +25,7 @@ pub(super) type Answered<A> = (String, Option<A>);
 pub(super) struct Desk<A> {
     pub(super) is_connected: bool,
     pub(super) uncommitted: Vec<(BatchTime, Vec<Answered<A>>)>,
-    waiting: HashMap<String, SmallVec<[Waiter<A>; 1]>>,
+    waiting: HashMap<String, SmallVec<Waiter<A>, 1>>,
     /// The thread that ends late waits, and when it looks next. The driver could be waiting for its log then.
     timer: Option<(Thread, Instant)>,
     /// Why the context has stopped.

@@ -59,7 +59,7 @@ impl Machine {
 
     /// Returns when a stop that waits for the clock goes on, in ms.
     pub(crate) fn stop_due_ms(&self) -> Option<u64> {
-        Some(self.planned.as_ms()).filter(|_| self.stop == Stop::OwesPlan && self.awaits_clock())
+        (self.stop == Stop::OwesPlan && self.awaits_clock()).then_some(self.planned.as_ms())
     }
 
     fn awaits_clock(&self) -> bool {

@@ -1,4 +1,4 @@
-//! Processes that only place tasks, with fixed durations for all else. `fault-injection` simulates whole processes.
+//! Processes that only place tasks, with fixed durations for all else. `testing/fault-injection` simulates whole processes.
 //!
 //! - `broker` is what the processes share
 //! - `process` is one of them
