@@ -8,7 +8,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::mpsc::Sender;
 
 use millpond::source::{
-    PartitionPosition, Plan, PlanRequest, Replay, Source, SourceOutput, SourcePartition, SourceStart,
+    Backlog, PartitionPosition, Plan, PlanRequest, Replay, Source, SourceOutput, SourcePartition, SourceStart,
 };
 use millpond::{BatchTime, Error, ErrorKind, Result};
 
@@ -150,8 +150,8 @@ impl<T: Send + 'static, F: Fn(u64) -> T + Send + Sync + 'static> Source for Gene
         Ok(())
     }
 
-    fn has_pending(&self) -> bool {
-        !self.ends.is_empty()
+    fn backlog(&self) -> Backlog {
+        Backlog { has_pending: !self.ends.is_empty(), ..Backlog::default() }
     }
 }
 

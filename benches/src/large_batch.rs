@@ -7,7 +7,9 @@ use std::process::{Command, Stdio};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
-use millpond::sink::{Cursor, Encoded, Guarantee, Json, Records, Sink, SinkStart, SourcePositions, at_least_once};
+use millpond::sink::{
+    Cursor, Encoded, Guarantee, Json, Records, Sink, SinkCapabilities, SinkStart, SourcePositions, at_least_once,
+};
 use millpond::stream::Values;
 use millpond::{BatchTime, Error, ErrorKind, Result, StreamingContext, minutes};
 
@@ -51,31 +53,40 @@ impl Sink for Counter {
     fn guarantee(&self) -> Guarantee {
         Guarantee::AtLeastOnce
     }
-    fn takes_pieces(&self) -> bool {
-        true
+
+    fn capabilities(&self) -> SinkCapabilities {
+        SinkCapabilities { takes_pieces: true, ..SinkCapabilities::default() }
     }
+
     fn describe(&self) -> String {
         "a counter".into()
     }
+
     fn read_cursor(&mut self, _: &SinkStart) -> Result<Option<Cursor>> {
         Ok(None)
     }
+
     fn fence(&mut self, _: &SinkStart) -> Result<Option<Cursor>> {
         Ok(None)
     }
+
     fn begin(&mut self, _: BatchTime, _: &[SourcePositions]) -> Result<()> {
         Ok(())
     }
+
     fn write(&mut self, _: BatchTime, records: Records) -> Result<()> {
         self.records.fetch_add(records.len() as u64, Ordering::Relaxed);
         Ok(())
     }
+
     fn prepare(&mut self, _: &Cursor) -> Result<()> {
         Ok(())
     }
+
     fn commit(&mut self) -> Result<()> {
         if self.fails { Err(Error::new(ErrorKind::Restart, "the second run ends here")) } else { Ok(()) }
     }
+
     fn abort(&mut self) -> Result<()> {
         Ok(())
     }

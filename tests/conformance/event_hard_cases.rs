@@ -6,7 +6,7 @@ use std::time::Duration;
 use millpond::event::{Late, Watermarks, Window};
 use millpond::sink::FileSink;
 use millpond::source::{
-    FileSource, Plan, PlanRequest, Queue, Replay, Source, SourceOutput, SourcePartition, SourceStart,
+    FileSource, Pacing, Plan, PlanRequest, Queue, Replay, Source, SourceOutput, SourcePartition, SourceStart,
 };
 use millpond::{BatchTime, DStream, ErrorKind, Result, StreamingContext, milliseconds, minutes, seconds};
 use millpond_testkit::{Collection, TestPond, json};
@@ -61,15 +61,19 @@ impl Source for ScriptedSource {
     fn kind(&self) -> &'static str {
         "parts"
     }
+
     fn identity(&self) -> String {
         String::new()
     }
+
     fn replay(&self) -> Replay {
         Replay::ByPosition
     }
+
     fn start(&mut self, _: SourceStart) -> Result<()> {
         Ok(())
     }
+
     fn plan(&mut self, request: &PlanRequest) -> Result<Plan> {
         let number = request.time.as_ms() / 1000 - 1;
         let records = self.0[number as usize].iter().map(|(_, times)| times.len() as u64).sum();
@@ -77,15 +81,24 @@ impl Source for ScriptedSource {
         let watermark_ms = Some(if is_unsurveyed { 0 } else { request.time.as_ms() });
         Ok(Plan { read: number.to_le_bytes().to_vec(), records, watermark_ms, ..Plan::default() })
     }
-    fn survey_partitions(&mut self) -> bool {
-        true
-    }
+
     fn read(&mut self, plan: &Plan) -> Result<Vec<Arc<dyn SourcePartition<u64>>>> {
         let number = u64::from_le_bytes(plan.read[..].try_into().expect("a number"));
         let parts = self.0[number as usize].iter().filter(|part| **part != UNSURVEYED);
         Ok(parts.map(|(name, times)| Arc::new(Part(name, times)) as Arc<dyn SourcePartition<u64>>).collect())
     }
+
     fn release(&mut self, _: BatchTime) {}
+
+    fn pacing(&mut self) -> &mut dyn Pacing {
+        self
+    }
+}
+
+impl Pacing for ScriptedSource {
+    fn survey_partitions(&mut self) -> bool {
+        true
+    }
 }
 
 impl SourcePartition<u64> for Part {

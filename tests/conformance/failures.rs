@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use millpond::source::{Plan, PlanRequest, QueueSource, Replay, Source, SourcePartition, SourceStart};
+use millpond::source::{Backlog, Pacing, Plan, PlanRequest, QueueSource, Replay, Source, SourcePartition, SourceStart};
 use millpond::{BatchTime, Error, ErrorKind, Result, seconds};
 
 use crate::support::*;
@@ -69,31 +69,45 @@ impl Source for Unsteady {
     fn kind(&self) -> &'static str {
         self.queue.kind()
     }
+
     fn identity(&self) -> String {
         self.queue.identity()
     }
+
     fn replay(&self) -> Replay {
         self.queue.replay()
     }
+
     fn start(&mut self, start: SourceStart) -> Result<()> {
         self.queue.start(start)
     }
-    fn pending_since(&mut self, request: &PlanRequest) -> Result<Option<BatchTime>> {
-        self.queue.pending_since(request)
-    }
+
     fn plan(&mut self, request: &PlanRequest) -> Result<Plan> {
         fail_call(&mut self.plans, 2)?;
         self.queue.plan(request)
     }
+
     fn read(&mut self, plan: &Plan) -> Result<Vec<Arc<dyn SourcePartition<u64>>>> {
         fail_call(&mut self.reads, 1)?;
         self.queue.read(plan)
     }
+
     fn release(&mut self, committed: BatchTime) {
         self.queue.release(committed);
     }
-    fn has_pending(&self) -> bool {
-        self.queue.has_pending()
+
+    fn backlog(&self) -> Backlog {
+        Backlog { has_pending: self.queue.backlog().has_pending, ..Backlog::default() }
+    }
+
+    fn pacing(&mut self) -> &mut dyn Pacing {
+        self
+    }
+}
+
+impl Pacing for Unsteady {
+    fn pending_since(&mut self, request: &PlanRequest) -> Result<Option<BatchTime>> {
+        self.queue.pending_since(request)
     }
 }
 

@@ -8,7 +8,7 @@ use std::time::{Duration, Instant};
 
 use millpond::listen::{ReceiverInfo, StreamingListener};
 use millpond::source::{
-    OwnedRecord, Plan, PlanRequest, QueueSource, Receiver, ReceiverHandle, ReceiverSource, Replay, Source,
+    Backlog, OwnedRecord, Plan, PlanRequest, QueueSource, Receiver, ReceiverHandle, ReceiverSource, Replay, Source,
     SourcePartition, SourceStart,
 };
 use millpond::{BatchTime, ContextState, ErrorKind, Result, Running, StreamingContext};
@@ -158,34 +158,43 @@ impl Source for Strict {
     fn kind(&self) -> &'static str {
         self.source.kind()
     }
+
     fn identity(&self) -> String {
         self.source.identity()
     }
+
     fn replay(&self) -> Replay {
         self.source.replay()
     }
+
     fn start(&mut self, start: SourceStart) -> Result<()> {
         self.source.start(start)
     }
+
     fn plan(&mut self, request: &PlanRequest) -> Result<Plan> {
         self.ask();
         self.source.plan(request)
     }
+
     fn read(&mut self, plan: &Plan) -> Result<Vec<Arc<dyn SourcePartition<i64>>>> {
         self.ask();
         self.source.read(plan)
     }
+
     fn release(&mut self, committed: BatchTime) {
         self.ask();
         self.source.release(committed);
     }
+
     fn stop_receiving(&mut self, limit: Duration) -> Result<()> {
         self.source.stop_receiving(limit)
     }
-    fn has_pending(&self) -> bool {
+
+    fn backlog(&self) -> Backlog {
         self.ask();
-        self.source.has_pending()
+        Backlog { has_pending: self.source.backlog().has_pending, ..Backlog::default() }
     }
+
     fn stop(&mut self) {
         self.stopped = true;
         self.source.stop();

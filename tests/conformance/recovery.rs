@@ -4,7 +4,8 @@ use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
 use millpond::source::{
-    PartitionStatus, Plan, PlanRequest, Queue, QueueSource, Replay, Source, SourcePartition, SourceStart, SourceStatus,
+    Pacing, PartitionStatus, Plan, PlanRequest, Queue, QueueSource, Replay, Source, SourcePartition, SourceStart,
+    SourceStatus,
 };
 use millpond::{BatchTime, Error, ErrorKind, Result, StreamingContext, seconds};
 
@@ -113,31 +114,45 @@ impl<F: FnMut() -> Result<()> + Send + 'static> Source for Hooked<F> {
     fn kind(&self) -> &'static str {
         self.0.kind()
     }
+
     fn identity(&self) -> String {
         self.0.identity()
     }
+
     fn replay(&self) -> Replay {
         self.0.replay()
     }
+
     fn start(&mut self, start: SourceStart) -> Result<()> {
         self.0.start(start)
     }
+
     fn plan(&mut self, request: &PlanRequest) -> Result<Plan> {
         self.1()?;
         self.0.plan(request)
     }
-    fn is_fetching(&self, _: &PlanRequest) -> bool {
-        true
-    }
+
     fn status(&self) -> SourceStatus {
         let partition = PartitionStatus { partition: "in/0".into(), next: 0, end: 1 };
         SourceStatus { partitions: vec![partition], ..SourceStatus::default() }
     }
+
     fn read(&mut self, plan: &Plan) -> Result<Vec<Arc<dyn SourcePartition<u64>>>> {
         self.0.read(plan)
     }
+
     fn release(&mut self, committed: BatchTime) {
         self.0.release(committed);
+    }
+
+    fn pacing(&mut self) -> &mut dyn Pacing {
+        self
+    }
+}
+
+impl<F: FnMut() -> Result<()> + Send + 'static> Pacing for Hooked<F> {
+    fn is_fetching(&self, _: &PlanRequest) -> bool {
+        true
     }
 }
 

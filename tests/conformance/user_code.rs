@@ -17,8 +17,9 @@ use millpond::listen::{BatchInfo, StreamingListener};
 use millpond::rate::{Backpressure, RateEstimator};
 use millpond::sink::{Cursor, Guarantee, Records, Sink, SinkStart, SourcePositions};
 use millpond::source::{
-    FileSource, NextTime, OwnedRecord, PartitionedLog, PartitionedSource, Plan, PlanRequest, Prefetch, Pusher, Queue,
-    QueueSource, Receiver, ReceiverHandle, ReceiverSource, Replay, Source, SourcePartition, SourceStart, SourceStatus,
+    Backlog, FileSource, NextTime, OwnedRecord, Pacing, PartitionedLog, PartitionedSource, Plan, PlanRequest, Prefetch,
+    Pusher, Queue, QueueSource, Receiver, ReceiverHandle, ReceiverSource, Replay, Source, SourcePartition, SourceStart,
+    SourceStatus,
 };
 use millpond::{BatchTime, ContextState, Graph, Result, minutes, seconds};
 use millpond_connector::guard::Place;
@@ -81,55 +82,74 @@ impl Source for Faulty<QueueSource<u64>> {
     fn kind(&self) -> &'static str {
         self.0.kind()
     }
+
     fn identity(&self) -> String {
         self.0.identity()
     }
+
     fn replay(&self) -> Replay {
         self.0.replay()
     }
-    fn prefetch(&mut self, prefetch: &Prefetch<'_>) {
-        self.1.may_panic();
-        self.0.prefetch(prefetch);
-    }
+
     fn start(&mut self, start: SourceStart) -> Result<()> {
         self.1.strike()?;
         self.0.start(start)
     }
+
     fn plan(&mut self, request: &PlanRequest) -> Result<Plan> {
         self.1.strike()?;
         self.0.plan(request)
     }
-    fn pending_since(&mut self, request: &PlanRequest) -> Result<Option<BatchTime>> {
-        self.1.strike()?;
-        self.0.pending_since(request)
-    }
+
     fn read(&mut self, plan: &Plan) -> Result<Vec<Arc<dyn SourcePartition<u64>>>> {
         self.1.strike()?;
         self.0.read(plan)
     }
+
     fn release(&mut self, committed: BatchTime) {
         self.1.may_panic();
         self.0.release(committed);
     }
+
     fn stop_receiving(&mut self, limit: Duration) -> Result<()> {
         self.1.strike()?;
         self.0.stop_receiving(limit)
     }
-    fn next_time(&self) -> Option<NextTime> {
+
+    fn backlog(&self) -> Backlog {
         self.1.may_panic();
-        self.0.next_time()
+        Backlog { has_pending: self.0.backlog().has_pending, ..Backlog::default() }
     }
-    fn has_pending(&self) -> bool {
-        self.1.may_panic();
-        self.0.has_pending()
-    }
+
     fn status(&self) -> SourceStatus {
         self.1.may_panic();
         self.0.status()
     }
+
     fn stop(&mut self) {
         self.1.may_panic();
         self.0.stop();
+    }
+
+    fn pacing(&mut self) -> &mut dyn Pacing {
+        self
+    }
+}
+
+impl Pacing for Faulty<QueueSource<u64>> {
+    fn prefetch(&mut self, prefetch: &Prefetch<'_>) {
+        self.1.may_panic();
+        self.0.prefetch(prefetch);
+    }
+
+    fn pending_since(&mut self, request: &PlanRequest) -> Result<Option<BatchTime>> {
+        self.1.strike()?;
+        self.0.pending_since(request)
+    }
+
+    fn next_time(&self) -> Option<NextTime> {
+        self.1.may_panic();
+        self.0.next_time()
     }
 }
 

@@ -11,6 +11,7 @@ use millpond_kafka::{KafkaSink, KafkaSource, StartingOffsets, Utf8};
 use crate::admin;
 use crate::input::{Input, eventually};
 use crate::output::Output;
+use millpond_connector::source::Pacing;
 
 /// Returns the cluster with all brokers running.
 pub(crate) fn cluster() -> MutexGuard<'static, KafkaCluster> {

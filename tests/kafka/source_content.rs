@@ -80,7 +80,7 @@ fn blocks_that_no_batch_had_taken_are_taken_by_the_next_start_once() {
     eventually("all records", || (input.source.metrics().fetched_records() == 100).then_some(()));
     let first = input.plan_at_most(Some(1)).expect("a plan");
     assert!(first.records > 0 && first.records < 100, "a part: {}", first.records);
-    assert!(input.source.has_pending());
+    assert!(input.source.backlog().has_pending);
     let mut items = input.items(&[first]);
     // The remaining records are in the log, and the broker has more.
     let mut input = input.crash(source(&topic)).expect("a start");
@@ -144,9 +144,9 @@ fn a_source_that_is_stopped_on_a_full_disk_goes_past_nothing_that_is_not_in_the_
     input.budget.give_back(budget);
     input.wait_for_event("the disk full");
     input.source.stop_receiving(Duration::from_secs(10)).expect("a stop");
-    assert!(input.source.has_pending());
+    assert!(input.source.backlog().has_pending);
     let plan = input.plan().expect("what was logged");
-    assert_eq!((plan.records, input.source.has_pending()), (1, false));
+    assert_eq!((plan.records, input.source.backlog().has_pending), (1, false));
     assert_eq!(InspectKafka.position("kafka", &plan.positions[0]).as_deref(), Some("offset 1"));
     let mut input = input.crash(source(&topic)).expect("a start");
     let offsets = |records: Vec<OwnedRecord>| records.into_iter().map(|record| record.offset).collect::<Vec<_>>();

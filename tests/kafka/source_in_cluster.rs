@@ -1,12 +1,12 @@
 //! A source in a cluster: the records of its uncommitted plans must still be there.
 
-use millpond::source::Source;
 use millpond_chaos::broker::{KafkaBroker, unique_name};
 use millpond_chaos::{Outgoing, Producer};
 use millpond_kafka::{KafkaSource, Utf8};
 
 use crate::admin;
 use crate::input::{Input, expect_error};
+use millpond_connector::source::Admin;
 
 fn brokers() -> &'static str {
     KafkaBroker::shared().bootstrap_servers()

@@ -14,8 +14,8 @@ use millpond::{BatchTime, Result, Running, StreamingContext, failpoints};
 use millpond_engine::testing::{Feed, TestHooks};
 use millpond_fault_injection::broken::BrokenLog;
 use millpond_fault_injection::{Dice, Words};
+use millpond_faulty_disk::{FaultFileSystem, Keep};
 use millpond_testkit::{Collection, ManualClock};
-use millpond_wal::fs::fault::{FaultFileSystem, Keep};
 use millpond_wal::{LocalBatchLog, LogOptions};
 use tempfile::TempDir;
 

@@ -135,7 +135,7 @@ impl Network {
 
 impl Deployable for Network {
     fn parse(file: &[u8]) -> Result<Self> {
-        crate::runtime::check_loaded()?;
+        crate::runtime::environment()?;
         let session = open(file)?;
         let inputs: Vec<Column> =
             session.inputs().iter().map(Column::of).collect::<Result<_, _>>().map_err(unreadable)?;
@@ -205,7 +205,10 @@ impl fmt::Debug for Network {
 
 /// Opens a session with one thread: tasks run in parallel already, and more threads would regroup sums (ML8).
 fn open(file: &[u8]) -> Result<Session> {
-    let builder = Session::builder().map_err(unreadable)?.with_intra_threads(1).map_err(unreadable)?;
+    let builder = Session::builder(crate::runtime::environment()?)
+        .map_err(unreadable)?
+        .with_intra_threads(1)
+        .map_err(unreadable)?;
     builder.with_deterministic_compute(true).map_err(unreadable)?.commit_from_memory(file).map_err(unreadable)
 }
 

@@ -5,10 +5,11 @@ use std::sync::OnceLock;
 
 use libloading::Library;
 use millpond::{BoxError, Error, Result};
+use ort::environment::Environment;
 use ort::sys::{ORT_API_VERSION, OrtApi, OrtApiBase};
 
 /// `ort` has one runtime per process, and panics if it is used without one.
-static LOADED: OnceLock<()> = OnceLock::new();
+static LOADED: OnceLock<Environment> = OnceLock::new();
 
 /// Loads ONNX Runtime 1.17 or newer, once for the process. Later calls do nothing.
 ///
@@ -27,16 +28,17 @@ pub fn load_runtime(path: impl AsRef<Path>) -> Result<()> {
         );
         Error::configuration(what).with_source(error)
     })?;
-    LOADED.get_or_init(|| {
-        ort::set_api(api);
-        ort::init().with_telemetry(false).commit();
-    });
+    ort::set_api(api);
+    let environment = ort::init().with_telemetry(false).build();
+    let environment =
+        environment.map_err(|error| Error::configuration(format!("ONNX Runtime does not start: {error}")))?;
+    LOADED.get_or_init(|| environment);
     Ok(())
 }
 
-pub(crate) fn check_loaded() -> Result<()> {
+pub(crate) fn environment() -> Result<&'static Environment> {
     let missing = || Error::configuration("ONNX Runtime is not loaded: call millpond_onnx::load_runtime first");
-    LOADED.get().copied().ok_or_else(missing)
+    LOADED.get().ok_or_else(missing)
 }
 
 fn open(path: &Path) -> Result<OrtApi, BoxError> {

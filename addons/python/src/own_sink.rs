@@ -3,7 +3,7 @@
 use std::fmt;
 use std::time::{Duration, Instant};
 
-use millpond::sink::{Cursor, Guarantee, Records, Sink, SinkStart, SourcePositions};
+use millpond::sink::{Cursor, Guarantee, Records, Sink, SinkCapabilities, SinkStart, SourcePositions};
 use millpond::{BatchTime, Datum, Error, ErrorKind, Result};
 use pyo3::prelude::*;
 
@@ -151,12 +151,8 @@ impl Sink for OwnSink {
         Guarantee::Transactional
     }
 
-    fn has_time_limit(&self) -> bool {
-        self.has_time_limit
-    }
-
-    fn checks_in_commit(&self) -> bool {
-        true
+    fn capabilities(&self) -> SinkCapabilities {
+        SinkCapabilities { has_time_limit: self.has_time_limit, checks_in_commit: true, ..SinkCapabilities::default() }
     }
 
     fn describe(&self) -> String {

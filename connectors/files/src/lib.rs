@@ -1,4 +1,4 @@
-//! Sources and sinks that need no server: files, sockets, receivers, and records pushed by the program.
+//! Reads and writes files: text, CSV and JSON, on a local disk or in any store.
 //!
 //! Use the `millpond` crate, which re-exports everything a program needs.
 
@@ -12,10 +12,9 @@ mod formats;
 mod formats_page;
 mod inspect;
 mod local_files;
-mod queue;
-mod receiver;
-mod socket;
 #[cfg(test)]
+#[path = "../../../testing/support/sources.rs"]
+#[allow(dead_code, reason = "two crates share it")]
 mod testing;
 
 pub use file_sink::{CsvCells, FileSink, committed_in};
@@ -27,6 +26,3 @@ pub use formats::{Cell, Column, DecodeRow, Row};
 pub use formats::{Csv, DateOrder, DecimalMark, Encoding, Quotes};
 pub use inspect::InspectFiles;
 pub use local_files::LocalFiles;
-pub use queue::{Queue, QueueSource};
-pub use receiver::{ChannelSource, Push, PushAll, Pusher, Receiver, ReceiverHandle, ReceiverSource, Through, channel};
-pub use socket::{SocketReceiver, SocketSource};

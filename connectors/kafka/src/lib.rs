@@ -28,7 +28,7 @@ mod purpose;
 mod registry;
 mod relay;
 mod settings;
-#[doc(hidden)]
+#[cfg(feature = "model")]
 pub mod simulation;
 mod sink;
 mod source;

@@ -244,7 +244,7 @@ impl Work {
             }
             let shipment = self.next(waiting)?;
             self.outbox.note(&shipment)?;
-            fail::fail_point!(crate::failpoint::SHIPMENT_NOTED);
+            millpond_connector::failpoints::reach(crate::failpoint::SHIPMENT_NOTED);
             self.writes.call(|| self.write(&shipment))?;
             self.since = None;
         }
@@ -280,7 +280,7 @@ impl Work {
             } else {
                 self.format.ship(&mut files, &self.files, &shipment.object)?;
             }
-            fail::fail_point!(crate::failpoint::OBJECT_WRITTEN);
+            millpond_connector::failpoints::reach(crate::failpoint::OBJECT_WRITTEN);
             tracing::debug!(object = shipment.object, "written");
         }
         self.outbox.shipped(shipment)

@@ -154,7 +154,7 @@ impl Group {
                 let session = state.session()?;
                 session.on_one_server(|| self.cursors.fence(session, &sinks, start))
             })?;
-            fail::fail_point!(crate::failpoint::SINK_FENCED);
+            millpond_connector::failpoints::reach(crate::failpoint::SINK_FENCED);
             state.generation += 1;
             state.transaction = Transaction::None;
             state.epochs = fenced.iter().map(|(sink, fenced)| (sink.clone(), fenced.epoch)).collect();
@@ -175,7 +175,7 @@ impl Group {
         }
         state.attempt(|state| state.session()?.begin(&self.cursors.mark()))?;
         state.transaction = Transaction::Open(BTreeMap::from([(sink.to_owned(), None)]));
-        fail::fail_point!(crate::failpoint::TRANSACTION_BEGUN);
+        millpond_connector::failpoints::reach(crate::failpoint::TRANSACTION_BEGUN);
         state.attempt(|state| self.read_filled(state))
     }
 
@@ -217,7 +217,7 @@ impl Group {
             }
             // What a commit would refuse is refused now, with the name of the constraint.
             session.execute("a deferred constraint is violated", "SET CONSTRAINTS ALL IMMEDIATE")?;
-            fail::fail_point!(crate::failpoint::OUTPUT_WRITTEN);
+            millpond_connector::failpoints::reach(crate::failpoint::OUTPUT_WRITTEN);
             self.cursors.write(session, sinks, epochs, |sink| tables.get(sink)?.filled())
         });
         if prepared.is_err() {
@@ -238,9 +238,9 @@ impl Group {
             Transaction::Open(sinks) if sinks.values().all(Option::is_some) => {
                 // Until the answer has arrived.
                 state.transaction = Transaction::Unknown;
-                fail::fail_point!(crate::failpoint::BEFORE_COMMIT);
+                millpond_connector::failpoints::reach(crate::failpoint::BEFORE_COMMIT);
                 state.attempt(|state| state.session()?.execute("the outcome of a commit is unknown", "COMMIT"))?;
-                fail::fail_point!(crate::failpoint::AFTER_COMMIT);
+                millpond_connector::failpoints::reach(crate::failpoint::AFTER_COMMIT);
                 state.tables.values_mut().for_each(Table::committed);
                 state.transaction =
                     Transaction::Committed(sinks.keys().filter(|name| *name != sink).cloned().collect());

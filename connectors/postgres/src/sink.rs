@@ -6,7 +6,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use millpond_connector::sink::{
-    Cursor, Encode, EncodeRow, EncodedSink, Guarantee, Mirror, Records, Sink, SinkStart, SourcePositions,
+    Cursor, Encode, EncodeRow, EncodedSink, Guarantee, Mirror, Records, Sink, SinkCapabilities, SinkStart,
+    SourcePositions,
 };
 use millpond_connector::{BatchTime, Error, ErrorKind, Result};
 
@@ -177,8 +178,14 @@ impl Sink for PostgresSink {
         Guarantee::Transactional
     }
 
-    fn has_time_limit(&self) -> bool {
-        self.options.has_time_limit
+    fn capabilities(&self) -> SinkCapabilities {
+        SinkCapabilities {
+            has_time_limit: self.options.has_time_limit,
+            transaction: self.joined.as_ref().map(|joined| Arc::as_ptr(&joined.group).addr() as u64),
+            takes_several_batches: true,
+            takes_pieces: true,
+            ..SinkCapabilities::default()
+        }
     }
 
     fn describe(&self) -> String {
@@ -188,10 +195,6 @@ impl Sink for PostgresSink {
 
     fn encoding(&self) -> Vec<u8> {
         format!("Postgres table {}", self.options.table).into_bytes()
-    }
-
-    fn transaction(&self) -> Option<u64> {
-        self.joined.as_ref().map(|joined| Arc::as_ptr(&joined.group).addr() as u64)
     }
 
     fn read_cursor(&mut self, start: &SinkStart) -> Result<Option<Cursor>> {
@@ -224,15 +227,6 @@ impl Sink for PostgresSink {
     fn begin(&mut self, _: BatchTime, _: &[SourcePositions]) -> Result<()> {
         let joined = self.joined()?;
         joined.group.begin(&joined.name)
-    }
-
-    /// Each commit waits for the server's disk.
-    fn takes_several_batches(&self) -> bool {
-        true
-    }
-
-    fn takes_pieces(&self) -> bool {
-        true
     }
 
     fn idle_until(&self) -> Option<BatchTime> {

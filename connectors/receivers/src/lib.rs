@@ -29,19 +29,21 @@ macro_rules! decoders {
     ($source:ident, $receiver:ident) => {
         impl $source {
             /// Decodes values as UTF-8 text.
-            pub fn utf8(self) -> millpond_files::ReceiverSource<$receiver, String> {
+            pub fn utf8(self) -> millpond_connector::source::ReceiverSource<$receiver, String> {
                 self.source().utf8()
             }
 
             /// Decodes values as JSON.
             pub fn json<T: serde::de::DeserializeOwned + Send + 'static>(
                 self,
-            ) -> millpond_files::ReceiverSource<$receiver, T> {
+            ) -> millpond_connector::source::ReceiverSource<$receiver, T> {
                 self.source().json()
             }
 
             /// Returns the records as received.
-            pub fn raw(self) -> millpond_files::ReceiverSource<$receiver, millpond_connector::source::OwnedRecord> {
+            pub fn raw(
+                self,
+            ) -> millpond_connector::source::ReceiverSource<$receiver, millpond_connector::source::OwnedRecord> {
                 self.source()
             }
         }

@@ -10,7 +10,7 @@ use millpond_connector::remedy::SKIP;
 use millpond_connector::source::{DataLoss, OwnedRecord};
 use millpond_connector::{Error, ErrorKind, Result};
 
-pub(crate) type Handle = millpond_files::ReceiverHandle<OwnedRecord>;
+pub(crate) type Handle = millpond_connector::source::ReceiverHandle<OwnedRecord>;
 
 /// Maximum size of a record. The log takes groups of up to 8 MiB.
 pub(crate) const RECORD_LIMIT_BYTES: usize = 3 << 20;

@@ -19,6 +19,13 @@ pub const VARIABLE: &str = "MILLPOND_FAILPOINTS";
 /// [`VARIABLE`].
 pub const CONTROLS_VARIABLE: &str = "MILLPOND_CONTROLS";
 
+/// Marks a failpoint. Without the feature `failpoints`, it compiles to nothing.
+#[inline]
+pub fn reach(_name: &str) {
+    #[cfg(feature = "failpoints")]
+    fail::fail_point!(_name);
+}
+
 /// All failpoints of Millpond's crates, with what has happened when a process reaches them.
 pub const NAMES: &[(&str, &str)] = &[
     // The log.

@@ -1,8 +1,7 @@
 //! Checks the example bytes in docs/formats.md against the code. If a layout change makes this fail, add a new format
 //! version, keep code that reads the old one, and add an example to the page.
 
-#[path = "../../../tests/formats_page.rs"]
-mod page;
+use crate::formats_page as page;
 
 use self::page::check;
 use crate::log::{BatchPlan, Block, LogEntry, ShortPlan, SourcePlan};

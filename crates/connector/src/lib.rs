@@ -5,6 +5,10 @@
 //! Applications depend on the `millpond` crate. A connector needs only this one. `millpond-testkit` has the conformance
 //! tests that every source and sink must pass.
 
+// The helpers of the tests name this crate as other crates do.
+#[cfg(test)]
+extern crate self as millpond_connector;
+
 mod backoff;
 pub mod batch;
 mod blocking;
@@ -16,6 +20,9 @@ pub mod cluster;
 pub mod controls;
 pub mod failpoints;
 pub mod files;
+#[cfg(test)]
+#[path = "../../../tests/formats_page.rs"]
+mod formats_page;
 #[cfg(test)]
 mod formats_tests;
 #[doc(hidden)]
@@ -30,10 +37,18 @@ pub mod legacy;
 pub mod log;
 mod needs;
 mod plan;
+mod process;
+mod queue;
+mod receiver;
 pub mod sink;
 mod size;
+mod socket;
 pub mod source;
 mod task;
+#[cfg(test)]
+#[path = "../../../testing/support/sources.rs"]
+#[allow(dead_code, reason = "two crates share it")]
+mod testing;
 pub mod time;
 
 #[doc(hidden)]
@@ -49,5 +64,6 @@ pub use millpond_values::{codec, datum, error, json};
 #[doc(hidden)]
 pub use millpond_values::{guard, printable, recorded, remedy, texts, walk};
 pub use needs::{Need, Needs};
+pub use process::Process;
 pub use size::{gibibytes, mebibytes};
 pub use time::{BatchTime, milliseconds, minutes, seconds};

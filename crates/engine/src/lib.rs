@@ -1,26 +1,61 @@
-//! The engine of Millpond: `Rdd`, `DStream`, planning and recovery. It accesses sources and sinks only through their
-//! traits.
+//! The engine of Millpond: operators, planning and recovery. It knows sources and sinks only through their traits.
 //!
 //! Programs depend on the `millpond` crate, which re-exports the public items.
+//!
+//! Each folder imports only those above it here, and its `mod.rs` explains its roles and its flow.
+//!
+//! | folder | its job |
+//! |---|---|
+//! | `threads` | actors, futures and locks |
+//! | `compute` | computes one batch: `Rdd`s, stages and tasks |
+//! | `graph` | `Graph` and `DStream`, with which a program describes its pipeline |
+//! | `operators` | all that a stream can do |
+//! | `protocol` | the state machines and checks that decide, without clock, file or thread |
+//! | `storage` | what outlives a process |
+//! | `observe` | status, metrics and listeners |
+//! | `inspect` | reads a directory from outside |
+//! | `runtime` | the threads that carry out what `protocol` decides |
+//! | `context` | `Builder` and `Running`, which users hold |
+//! | `cluster` | a process that runs several contexts, as its share of an application |
 
-mod answers;
-pub mod batch;
-pub mod calls;
-pub mod engine;
-mod exec;
-mod fork;
+mod cluster;
+mod compute;
+mod context;
+mod graph;
 pub mod inspect;
-pub mod listen;
-mod metrics;
-pub mod orders;
-mod pending;
-pub mod rate;
-pub mod rdd;
-mod reply;
+mod observe;
+mod operators;
+mod protocol;
+mod runtime;
 #[doc(hidden)]
 pub mod simulation;
-pub mod stream;
+mod storage;
 pub mod testing;
+mod threads;
+
+pub use cluster::{ClusterContext, ClusterStatus, InCluster, MemberStatus, RunningCluster, TaskMove, TaskStatus};
+pub use compute::batch::{self, BatchContext, Broadcast};
+pub use compute::exec::{Accumulator, Speculation};
+pub use compute::rdd::{self, Rdd};
+pub use context::StreamingContext;
+pub use context::builder::Builder;
+pub use context::running::Running;
+#[doc(hidden)]
+pub use context::supervisor::notify_systemd;
+pub use millpond_state::StateBackend;
+pub use observe::listen;
+pub use observe::status::{ContextState, Progress};
+pub use operators::calls::settings as calls;
+pub use protocol::admin as orders;
+pub use protocol::missed::MissedSlides;
+pub use protocol::pacing::rate;
+#[doc(hidden)]
+pub use storage::rescale::saved::save_cluster;
+pub use stream::{
+    DStream, Difference, Epoch, Feed, Graph, Grouped, Lagged, MaterializedTable, PartInfo, State, Subscription,
+    Summand, Values, VersionedTable,
+};
+pub use threads::pending::Pending;
 
 /// The types of the console that programs need.
 #[cfg(feature = "console")]
@@ -28,23 +63,30 @@ pub mod console {
     pub use millpond_console::{Console, Request, Response};
 }
 
-pub use batch::{BatchContext, Broadcast};
 /// Reading the state of a running context.
 pub mod state {
-    pub use crate::engine::{AsOf, ClusterState, Get, GetMany, LiveState, Scan};
+    pub use crate::cluster::ClusterState;
+    pub use crate::context::live_state::{AsOf, Get, GetMany, LiveState, Scan};
 }
 
-#[doc(hidden)]
-pub use engine::notify_systemd;
-pub use engine::{
-    Builder, ClusterContext, ClusterStatus, ContextState, InCluster, MemberStatus, MissedSlides, Progress, Running,
-    RunningCluster, StreamingContext, TaskMove, TaskStatus,
-};
-pub use exec::{Accumulator, Speculation};
-pub use millpond_state::StateBackend;
-pub use pending::Pending;
-pub use rdd::Rdd;
-pub use stream::{
-    DStream, Difference, Epoch, Feed, Graph, Grouped, Lagged, MaterializedTable, PartInfo, State, Subscription,
-    Summand, Values, VersionedTable,
-};
+/// [`DStream`], a sequence of `Rdd`s with one per batch, and the [`Graph`] in which streams are described.
+///
+/// Every operator on a stream is an operator on each of its `Rdd`s. An operator consumes its input stream. To use a
+/// stream twice, clone it: its batches are still computed once (H14).
+pub mod stream {
+    pub use crate::graph::Graph;
+    pub use crate::graph::epoch::Epoch;
+    pub use crate::graph::key_forms::KeyForms;
+    pub use crate::graph::part_info::PartInfo;
+    pub use crate::graph::stream::DStream;
+    pub use crate::operators::calls::{Feed, Lagged, Replies, Subscription};
+    pub use crate::operators::per_batch::remember::Slices;
+    pub use crate::operators::state::by_batch::{Table, TableRow};
+    pub use crate::operators::state::global::{BatchRecords, GlobalState};
+    pub use crate::operators::state::map_with_state::{Interpreter, State};
+    pub use crate::operators::state::updates::{Updated, Updates, Values};
+    pub use crate::operators::tables::{
+        Difference, Grouped, LatestRows, MaterializedTable, RowsForEvents, Summand, VersionedTable,
+    };
+    pub use crate::operators::{collections, event_time as event};
+}

@@ -6,8 +6,10 @@
 
 use std::sync::Arc;
 
-pub use crate::engine::{Actor, Simulator};
-use crate::engine::{Builder, Running, StreamingContext};
+use crate::context::StreamingContext;
+use crate::context::builder::Builder;
+use crate::context::running::Running;
+pub use crate::threads::actor::{Actor, Simulator};
 use millpond_connector::error::Result;
 pub use millpond_connector::guard::Death;
 

@@ -4,12 +4,21 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
-use crate::stream::{AnySource, Input, Replace, ReplaceSource, WITHHELD};
-use millpond_connector::error::Result;
+use crate::graph::erased_source::Erased;
+use crate::graph::source::Input;
+use crate::graph::source::NoInput;
+use crate::graph::source::Surveyed;
+use crate::graph::{Replace, ReplaceSource};
+use crate::operators::sources::WITHHELD;
+use millpond_connector::error::{Error, Result};
 use millpond_connector::log::BatchLog;
 use millpond_connector::sink::Sink;
-use millpond_connector::source::{FedRecord, PartitionPosition, Plan, PlanRequest, Replay, SourceStart};
+use millpond_connector::source::{
+    Admin, Backlog, Capabilities, FedRecord, FormerPositions, MalformedRecord, Pacing, PartitionPosition, Plan,
+    PlanRequest, Replay, SourceStart, SourceStatus,
+};
 use millpond_connector::time::BatchTime;
+use std::task::Waker;
 
 /// Kind of the queue source, which is made for tests and is not replaced.
 const QUEUE: &str = "queue";
@@ -58,18 +67,18 @@ impl Replace {
         let TestHooks { feed, sinks, .. } = hooks;
         let keep_values = sinks.is_some();
         let source = feed.map(|feed| {
-            let replace = move |source: Box<dyn AnySource>| -> Box<dyn AnySource> {
+            let replace = move |name: &Arc<str>, source: Box<dyn Erased>| -> Box<dyn Erased> {
                 if source.kind() == QUEUE {
-                    feed.lock().unfed.insert(source.name().to_string());
+                    feed.lock().unfed.insert(name.to_string());
                     return source;
                 }
-                Box::new(FedSource { source, feed: feed.clone(), planned: 0 })
+                Box::new(FedSource { name: name.clone(), source, feed: feed.clone(), planned: 0 })
             };
             Box::new(replace) as ReplaceSource
         });
         let sink = sinks.map(|replace| {
             let replace = move |name: &str, sink| replace(name).unwrap_or(sink);
-            Box::new(replace) as crate::stream::ReplaceSink
+            Box::new(replace) as crate::graph::ReplaceSink
         });
         Replace { source, sink, keep_values }
     }
@@ -147,22 +156,19 @@ impl Feed {
 
 /// A source that reads fed records with the decoder of the real source.
 struct FedSource {
-    source: Box<dyn AnySource>,
+    name: Arc<str>,
+    source: Box<dyn Erased>,
     feed: Feed,
     planned: usize,
 }
 
 impl FedSource {
     fn is_away(&self) -> bool {
-        self.feed.lock().away.contains(&**self.name())
+        self.feed.lock().away.contains(&*self.name)
     }
 }
 
-impl AnySource for FedSource {
-    fn name(&self) -> &Arc<str> {
-        self.source.name()
-    }
-
+impl Erased for FedSource {
     fn kind(&self) -> &'static str {
         "fed"
     }
@@ -178,13 +184,9 @@ impl AnySource for FedSource {
         Ok(())
     }
 
-    fn is_loaded(&mut self) -> bool {
-        !self.is_away()
-    }
-
     fn plan(&mut self, request: &PlanRequest) -> Result<Plan> {
         let waits = self.is_away() || request.max_records == Some(0);
-        let (from, to) = (self.planned, if waits { self.planned } else { self.feed.fed_to(self.name()) });
+        let (from, to) = (self.planned, if waits { self.planned } else { self.feed.fed_to(&self.name) });
         self.planned = to;
         let number = |n: usize| (n as u64).to_le_bytes();
         Ok(Plan {
@@ -196,11 +198,13 @@ impl AnySource for FedSource {
         })
     }
 
-    fn read(&mut self, plan: Option<&Plan>) -> Result<Input> {
-        let Some(plan) = plan.filter(|plan| plan.records > 0) else { return self.source.read(None) };
+    fn read(&mut self, plan: &Plan, surveyed: Surveyed) -> Result<Input> {
+        if plan.records == 0 {
+            return Ok(Arc::new(NoInput(surveyed)));
+        }
         let mut read = millpond_connector::bytes::Reader::new("the plan of a fed source", &plan.read);
         let (from, to) = (read.u64()? as usize, read.u64()? as usize);
-        self.source.feed(self.feed.range(self.name(), from, to))
+        self.source.feed(self.feed.range(&self.name, from, to))
     }
 
     fn release(&mut self, _: BatchTime) {}
@@ -209,13 +213,53 @@ impl AnySource for FedSource {
         Ok(())
     }
 
-    fn has_pending(&self) -> bool {
-        !self.is_away() && self.feed.fed_to(self.name()) > self.planned
+    fn backlog(&self) -> Backlog {
+        Backlog { has_pending: !self.is_away() && self.feed.fed_to(&self.name) > self.planned, ..Backlog::default() }
     }
 
     fn stop(&mut self) {}
+
+    fn identity(&self) -> String {
+        self.source.identity()
+    }
+
+    fn capabilities(&self) -> Capabilities {
+        self.source.capabilities()
+    }
+
+    fn is_idle(&mut self, _: &PlanRequest, _: &Waker) -> Result<bool> {
+        Ok(false)
+    }
+
+    fn status(&self) -> SourceStatus {
+        SourceStatus::default()
+    }
+
+    fn inherit(&self, _: FormerPositions<'_>) -> Result<Vec<PartitionPosition>> {
+        Err(Error::configuration("it cannot continue with another number of tasks"))
+    }
+
+    fn list(&mut self, _: &Plan, _: &mut dyn FnMut(MalformedRecord)) -> Result<()> {
+        Ok(())
+    }
+
+    fn pacing(&mut self) -> &mut dyn Pacing {
+        self
+    }
+
+    fn admin(&mut self) -> &mut dyn Admin {
+        self
+    }
 
     fn feed(&self, records: Vec<FedRecord>) -> Result<Input> {
         self.source.feed(records)
     }
 }
+
+impl Pacing for FedSource {
+    fn is_loaded(&mut self) -> bool {
+        !self.is_away()
+    }
+}
+
+impl Admin for FedSource {}

@@ -11,8 +11,8 @@ use millpond_connector::remedy::{THEN_CALL, setting};
 use millpond_connector::{Error, Result};
 use millpond_engine::ClusterStatus;
 use millpond_engine::orders::{GivenOrder, Order};
-use millpond_kafka::{KafkaConnection, KafkaTasks};
 use millpond_files::LocalFiles;
+use millpond_kafka::{KafkaConnection, KafkaTasks};
 
 /// Lets several processes share an application, on any machine. Plans are kept in Kafka, and checkpoints in an object store or a
 /// shared directory.
@@ -263,7 +263,7 @@ impl Cluster {
     /// # Errors
     /// Fails if a task still runs or was killed, if the name is taken, or if Kafka or the store cannot be reached.
     pub fn savepoint(self, application: &str, name: &str) -> Result<()> {
-        millpond_engine::engine::save_cluster(&self.into_storage()?, application, name)
+        millpond_engine::save_cluster(&self.into_storage()?, application, name)
     }
 
     /// Sets where checkpoints are uploaded to. Each application needs a place of its own.

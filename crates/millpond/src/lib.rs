@@ -71,10 +71,7 @@ pub mod batch {
 pub mod source {
     pub use crate::ask::{Ask, Asker, requests};
     pub use millpond_connector::source::*;
-    pub use millpond_files::{
-        ChannelSource, Csv, DateOrder, DecimalMark, Encoding, FileSource, Push, PushAll, Pusher, Queue, QueueSource,
-        Quotes, Receiver, ReceiverHandle, ReceiverSource, SocketReceiver, SocketSource, TextFiles, Through, channel,
-    };
+    pub use millpond_files::{Csv, DateOrder, DecimalMark, Encoding, FileSource, Quotes, TextFiles};
 }
 
 /// The file sink, and the traits for writing your own sink.

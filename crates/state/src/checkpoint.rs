@@ -160,7 +160,7 @@ impl Checkpoints {
     ) -> Result<Staged> {
         // Publishing this snapshot deletes the files of that one.
         self.prepared = None;
-        fail::fail_point!(crate::failpoints::CHECKPOINT_LINKED);
+        millpond_connector::failpoints::reach(crate::failpoints::CHECKPOINT_LINKED);
         let was_tidy = self.retention.files_come();
         let mut added = Added::default();
         let (named, linked) = match content.files {

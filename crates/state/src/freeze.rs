@@ -275,7 +275,7 @@ impl Frozen {
         if !small.is_empty() {
             database.write(small.into_iter())?;
         }
-        fail::fail_point!(crate::failpoints::STATE_WRITTEN);
+        millpond_connector::failpoints::reach(crate::failpoints::STATE_WRITTEN);
         database.steer_compaction()
     }
 }

@@ -386,7 +386,7 @@ impl StateStore {
             frozen.keys.insert(operator.name.clone(), operator.keys.load(Ordering::Relaxed).max(0) as u64);
         }
         operators.frozen_batch = Some(batch);
-        fail::fail_point!(crate::failpoints::STATE_FROZEN);
+        millpond_connector::failpoints::reach(crate::failpoints::STATE_FROZEN);
         Ok(frozen)
     }
 

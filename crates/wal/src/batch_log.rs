@@ -16,7 +16,7 @@ use crate::{Frame, Log, LogOptions, Position};
 /// use std::path::Path;
 /// use std::sync::Arc;
 /// use millpond_connector::log::{BatchLog, LogEntry};
-/// use millpond_wal::fs::fault::{FaultFileSystem, Keep};
+/// use millpond_faulty_disk::{FaultFileSystem, Keep};
 /// use millpond_wal::{LocalBatchLog, LogOptions};
 ///
 /// // A test can cut the power of this disk. Programs use `LocalBatchLog::new`.

@@ -84,7 +84,7 @@ impl Drop for LockedFile {
 }
 
 /// Installs the handler that runs first in each forked process.
-pub(crate) fn handle_forks() {
+fn handle_forks() {
     static HANDLER: Once = Once::new();
     HANDLER.call_once(|| {
         // SAFETY: the handler only makes calls that are allowed after a fork of a multi-threaded process. The call
@@ -96,7 +96,6 @@ pub(crate) fn handle_forks() {
 /// Runs in a forked process. Replaces the copies instead of closing them, because their owners will close the
 /// descriptors.
 extern "C" fn replace_copies() {
-    crate::process::was_forked();
     let mut pipe = [FREE; 2];
     // SAFETY: `pipe` has room for two descriptors.
     if unsafe { libc::pipe(pipe.as_mut_ptr()) } != 0 {

@@ -20,7 +20,8 @@ use crate::writer::{WriteFailure, Writer};
 /// ```
 /// use std::path::Path;
 /// use std::sync::Arc;
-/// use millpond_wal::{ErrorKind, Log, LogOptions, OnCorruption, fs::fault::FaultFileSystem};
+/// use millpond_faulty_disk::FaultFileSystem;
+/// use millpond_wal::{ErrorKind, Log, LogOptions, OnCorruption};
 ///
 /// let disk = FaultFileSystem::new();
 /// let open = |on_corruption| {

@@ -174,7 +174,7 @@ impl Segments {
         if recycle {
             self.lock().recycled.push(oldest.segment);
         }
-        fail::fail_point!(crate::failpoints::SEGMENT_DELETED);
+        millpond_connector::failpoints::reach(crate::failpoints::SEGMENT_DELETED);
         Ok(())
     }
 }

@@ -121,9 +121,9 @@ impl Writer {
         current.reserve(bytes, &self.options)?;
 
         current.write(frames, self.next_sequence, &mut self.buffer)?;
-        fail::fail_point!(crate::failpoints::APPENDED);
+        millpond_connector::failpoints::reach(crate::failpoints::APPENDED);
         current.sync()?;
-        fail::fail_point!(crate::failpoints::SYNCED);
+        millpond_connector::failpoints::reach(crate::failpoints::SYNCED);
 
         let position = Position { segment: current.segment, offset: current.end };
         current.end += bytes;
@@ -160,7 +160,7 @@ impl Writer {
         self.fs
             .sync_directory(&self.directory)
             .map_err(|error| WriteFailure::InDoubt(Error::in_doubt("sync the directory", &self.directory, error)))?;
-        fail::fail_point!(crate::failpoints::SEGMENT_CREATED);
+        millpond_connector::failpoints::reach(crate::failpoints::SEGMENT_CREATED);
 
         self.shelf.add(SegmentInfo {
             segment: header.segment,

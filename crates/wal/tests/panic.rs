@@ -9,8 +9,8 @@ use std::sync::{Barrier, mpsc};
 use std::time::Duration;
 
 use common::{open, payloads};
+use millpond_faulty_disk::{FaultFileSystem, Keep};
 use millpond_wal::ErrorKind;
-use millpond_wal::fs::fault::{FaultFileSystem, Keep};
 
 #[test]
 fn a_writer_that_panics_poisons_the_log_and_everyone_is_told() {

@@ -28,47 +28,51 @@ pub use targets::{TARGETS, Target, target};
 
 // The decoding modules of `millpond-engine`, with its module tree.
 
-#[path = "../../../crates/engine/src/answers.rs"]
-mod answers;
-
-#[path = "../../../crates/engine/src/engine"]
-mod engine {
-    pub(crate) mod base {
-        pub(crate) mod manifest;
-    }
-    pub(crate) mod legacy {
-        pub(crate) mod answers;
-        pub(crate) mod manifest;
-        pub(crate) mod task_record;
-    }
-    pub(crate) mod stored {
-        mod names;
-        pub(crate) mod record;
-        pub(crate) mod status_file;
+#[path = "../../../crates/engine/src/compute"]
+mod compute {
+    pub(crate) mod answers;
+    pub(crate) mod rdd {
+        pub(crate) mod save {
+            pub(crate) mod chunks;
+        }
     }
 }
 
-#[path = "../../../crates/engine/src/rdd"]
-mod rdd {
-    pub(crate) mod save {
-        pub(crate) mod chunks;
-    }
+#[path = "../../../crates/engine/src/graph"]
+mod graph {
+    pub(crate) mod fingerprint;
 }
 
-#[path = "../../../crates/engine/src/stream"]
-mod stream {
-    pub(crate) mod delivery {
+#[path = "../../../crates/engine/src/operators"]
+mod operators {
+    pub(crate) mod shuffle {
         pub(crate) mod label;
     }
-    mod fingerprint;
     pub(crate) mod state {
         pub(crate) mod time_rows;
     }
-    pub(crate) mod window {
+    pub(crate) mod windows {
         pub(crate) mod rows;
     }
+}
 
-    pub(crate) use fingerprint::{Fingerprint, without_contents};
+#[path = "../../../crates/engine/src/protocol"]
+mod protocol {
+    pub(crate) mod legacy {
+        pub(crate) mod manifest;
+    }
+    pub(crate) mod manifest;
+}
+
+#[path = "../../../crates/engine/src/storage"]
+mod storage {
+    pub(crate) mod legacy {
+        pub(crate) mod answers;
+        pub(crate) mod task_record;
+    }
+    mod names;
+    pub(crate) mod record;
+    pub(crate) mod status_file;
 }
 
 // Those of `millpond-files`.
@@ -99,12 +103,16 @@ mod file_source {
 #[allow(unused_imports, unexpected_cfgs, reason = "the exports and the features are those of its own crate")]
 mod formats;
 
-#[path = "../../../connectors/files/src/queue"]
+// The private ones of `millpond-connector`, which find its public modules here.
+
+use millpond_connector::{bytes, codec, guard, json, source};
+
+#[path = "../../../crates/connector/src/queue"]
 mod queue {
     pub(crate) mod plan;
 }
 
-#[path = "../../../connectors/files/src/receiver"]
+#[path = "../../../crates/connector/src/receiver"]
 mod receiver {
     mod claims;
     pub(crate) mod decode;
@@ -152,8 +160,16 @@ mod http;
 
 // What those of `millpond-postgres` need.
 
-#[path = "../../../connectors/postgres/src/error.rs"]
-mod error;
+#[path = "../../../connectors/postgres/src"]
+mod postgres {
+    pub(crate) mod error;
+}
+
+/// Two of the included crates have a module of this name.
+mod error {
+    pub(crate) use crate::postgres::error::*;
+    pub(crate) use millpond_connector::error::*;
+}
 
 // Those of `millpond-schemas`.
 

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use millpond::sink::{Cursor, Guarantee, Records, Sink, SinkStart, SourcePositions};
+use millpond::sink::{Cursor, Guarantee, Records, Sink, SinkCapabilities, SinkStart, SourcePositions};
 use millpond::source::BlockId;
 use millpond::{BatchTime, Result};
 use millpond_connector::controls;
@@ -117,16 +117,12 @@ impl<S: Sink> Sink for BrokenSink<S> {
         self.sink.begin(batch, positions)
     }
 
-    fn takes_several_batches(&self) -> bool {
-        self.sink.takes_several_batches()
+    fn capabilities(&self) -> SinkCapabilities {
+        self.sink.capabilities()
     }
 
     fn idle_until(&self) -> Option<BatchTime> {
         self.sink.idle_until().filter(|_| !controls::broken("break-checkpoint-before-commit"))
-    }
-
-    fn transaction(&self) -> Option<u64> {
-        self.sink.transaction()
     }
 
     fn write(&mut self, batch: BatchTime, records: Records) -> Result<()> {

@@ -5,7 +5,7 @@ use std::path::PathBuf;
 use std::sync::{Arc, Mutex, MutexGuard};
 
 use millpond::prelude::*;
-use millpond::sink::{self, Cursor, Guarantee, Records, Sink, SinkStart, SourcePositions};
+use millpond::sink::{self, Cursor, Guarantee, Records, Sink, SinkCapabilities, SinkStart, SourcePositions};
 use millpond::source::{Json, OwnedRecord, PartitionedLog, PartitionedSource};
 use millpond::{Builder, Error, ErrorKind, Result, StateBackend};
 use millpond_engine::testing::TestHooks;
@@ -108,12 +108,13 @@ impl Sink for Probe {
         "probe".into()
     }
 
-    fn takes_several_batches(&self) -> bool {
-        self.lock().shares_commits
-    }
-
-    fn takes_pieces(&self) -> bool {
-        self.lock().takes_pieces
+    fn capabilities(&self) -> SinkCapabilities {
+        let shared = self.lock();
+        SinkCapabilities {
+            takes_several_batches: shared.shares_commits,
+            takes_pieces: shared.takes_pieces,
+            ..SinkCapabilities::default()
+        }
     }
 
     fn idle_until(&self) -> Option<BatchTime> {

@@ -1,6 +1,8 @@
 //! A join sees all rows that the source of its table has, or fails.
 
-use millpond::source::{NextTime, Plan, PlanRequest, QueueSource, Replay, Source, SourcePartition, SourceStart};
+use millpond::source::{
+    NextTime, Pacing, Plan, PlanRequest, QueueSource, Replay, Source, SourcePartition, SourceStart,
+};
 
 use super::*;
 use crate::support::{queue_of, source};
@@ -18,15 +20,19 @@ impl Source for Timed {
     fn kind(&self) -> &'static str {
         "timed"
     }
+
     fn identity(&self) -> String {
         String::new()
     }
+
     fn replay(&self) -> Replay {
         self.queue.replay()
     }
+
     fn start(&mut self, start: SourceStart) -> Result<()> {
         self.queue.start(start)
     }
+
     fn plan(&mut self, request: &PlanRequest) -> Result<Plan> {
         self.plans += 1;
         let max_records = request.max_records.filter(|_| self.obeys_limit);
@@ -37,13 +43,23 @@ impl Source for Timed {
             ..PlanRequest::default()
         })
     }
+
     fn read(&mut self, plan: &Plan) -> Result<Vec<Arc<dyn SourcePartition<Pair>>>> {
         self.queue.read(plan)
     }
+
     fn release(&mut self, _: BatchTime) {}
+
+    fn pacing(&mut self) -> &mut dyn Pacing {
+        self
+    }
+}
+
+impl Pacing for Timed {
     fn is_loaded(&mut self) -> bool {
         self.plans >= 2
     }
+
     fn next_time(&self) -> Option<NextTime> {
         Some(NextTime { earliest_ms: 0, is_awaited: false })
     }

@@ -7,8 +7,8 @@ use std::sync::{Arc, Mutex};
 use millpond::Result;
 use millpond::cluster_storage::Task;
 use millpond::source::{
-    Division, Plan, PlanRequest, Pusher, Receiver, ReceiverHandle, ReceiverSource, Replay, Source, SourcePartition,
-    SourceStart,
+    Capabilities, Division, Pacing, Plan, PlanRequest, Pusher, Receiver, ReceiverHandle, ReceiverSource, Replay,
+    Source, SourcePartition, SourceStart,
 };
 use tempfile::TempDir;
 
@@ -114,43 +114,61 @@ pub(super) struct CoPartitioned<S>(pub(super) S);
 impl<S: Source> Source for CoPartitioned<S> {
     type Item = S::Item;
 
-    fn division(&self) -> Division {
-        Division::Keys
+    fn capabilities(&self) -> Capabilities {
+        Capabilities { division: Division::Keys, ..Capabilities::default() }
     }
+
     fn kind(&self) -> &'static str {
         self.0.kind()
     }
+
     fn identity(&self) -> String {
         self.0.identity()
     }
+
     fn replay(&self) -> Replay {
         self.0.replay()
     }
+
     fn divide(&mut self, task: &Task) -> Result<()> {
         self.0.divide(task)
     }
+
     fn reads(&self, partition: &str) -> Result<bool> {
         self.0.reads(partition)
     }
-    fn survey_partitions(&mut self) -> bool {
-        self.0.survey_partitions()
-    }
+
     fn start(&mut self, start: SourceStart) -> Result<()> {
         self.0.start(start)
     }
+
     fn plan(&mut self, request: &PlanRequest) -> Result<Plan> {
         self.0.plan(request)
     }
+
     fn read(&mut self, plan: &Plan) -> Result<Vec<Arc<dyn SourcePartition<S::Item>>>> {
         self.0.read(plan)
     }
+
     fn release(&mut self, committed: BatchTime) {
         self.0.release(committed);
     }
+
     fn stop_receiving(&mut self, limit: Duration) -> Result<()> {
         self.0.stop_receiving(limit)
     }
+
     fn stop(&mut self) {
         self.0.stop();
+    }
+
+    fn pacing(&mut self) -> &mut dyn Pacing {
+        self
+    }
+}
+
+impl<S: Source> Pacing for CoPartitioned<S> {
+    fn survey_partitions(&mut self) -> bool {
+        self.0.pacing().survey_partitions()
     }
 }

@@ -7,7 +7,7 @@ use millpond::event::Watermarks;
 use millpond::source::{Pusher, ReceiverSource, channel, requests};
 use millpond::{Builder, ErrorKind, InCluster, Result, RunningCluster, StateBackend};
 use millpond_connector::block_on;
-use millpond_engine::engine::save_cluster;
+use millpond_engine::save_cluster;
 use tempfile::TempDir;
 
 use super::inputs::{CoPartitioned, Sender};

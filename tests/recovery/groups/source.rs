@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use millpond::source::{
-    PartitionPosition, Plan, PlanRequest, Replay, Source, SourceOutput, SourcePartition, SourceStart,
+    Pacing, PartitionPosition, Plan, PlanRequest, Replay, Source, SourceOutput, SourcePartition, SourceStart,
 };
 use millpond::{BatchTime, Error, ErrorKind, Result};
 
@@ -75,11 +75,6 @@ impl Source for Groups {
         Ok(plan)
     }
 
-    /// The next group belongs to the first batch that is due, even if a slow start has missed several.
-    fn pending_since(&mut self, _: &PlanRequest) -> Result<Option<BatchTime>> {
-        Ok((self.given < GROUPS).then(BatchTime::default))
-    }
-
     fn read(&mut self, plan: &Plan) -> Result<Vec<Arc<dyn SourcePartition<Member>>>> {
         // The plan of an empty batch has no bytes.
         let group = if plan.read.is_empty() { 0 } else { number(&plan.read)? };
@@ -87,6 +82,17 @@ impl Source for Groups {
     }
 
     fn release(&mut self, _: BatchTime) {}
+
+    fn pacing(&mut self) -> &mut dyn Pacing {
+        self
+    }
+}
+
+impl Pacing for Groups {
+    /// The next group belongs to the first batch that is due, even if a slow start has missed several.
+    fn pending_since(&mut self, _: &PlanRequest) -> Result<Option<BatchTime>> {
+        Ok((self.given < GROUPS).then(BatchTime::default))
+    }
 }
 
 impl SourcePartition<Member> for Half {

@@ -12,8 +12,12 @@ pub(crate) fn python(program: &str) -> String {
 /// Like [`python`], with options of `scripts/python`.
 pub(crate) fn python_with(options: &[&str], program: &str) -> String {
     let mut command = Command::new(format!("{CRATE}/../../scripts/python"));
-    let output =
-        command.args(options).args(["-c", program]).current_dir(format!("{CRATE}/reference")).output().expect("Python starts");
+    let output = command
+        .args(options)
+        .args(["-c", program])
+        .current_dir(format!("{CRATE}/reference"))
+        .output()
+        .expect("Python starts");
     assert!(
         output.status.success(),
         "Python failed; run scripts/setup test\n{}",

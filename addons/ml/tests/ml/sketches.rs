@@ -107,7 +107,8 @@ fn ml12_the_reference_hashes_strings_and_integers_to_the_same_bytes() {
         sketches[1].add(&number);
         sketches[1].add(&format!("user-{number}"));
     }
-    let printed = data::python_with(&["--sketches"],
+    let printed = data::python_with(
+        &["--sketches"],
         r#"
 from datasketches import *
 small, large = hll_sketch(12, HLL_8), hll_sketch(12, HLL_8)
@@ -127,8 +128,10 @@ fn sketches_of_the_shuttle_data_pass_to_the_reference_and_back() {
         ours.2.add(&row[8]);
     }
     // Python describes our sketches, and then its own.
-    let printed = data::python_with(&["--sketches"], &format!(
-        r#"
+    let printed = data::python_with(
+        &["--sketches"],
+        &format!(
+            r#"
 import csv, json, packaged
 from datasketches import *
 own = hll_sketch(12, HLL_8), tdigest_double(200), frequent_strings_sketch(6)
@@ -140,8 +143,9 @@ def describe(distinct, quantiles, hitters):
     answers = round(distinct.get_estimate()), quantiles.get_rank(50.5), [(item, low, high) for item, _, low, high in top]
     return [list(data) for data in (distinct.serialize_compact(), quantiles.serialize(), hitters.serialize())], *answers
 print(json.dumps([describe(*read), describe(*own)]))"#,
-        bytes(&ours)
-    ));
+            bytes(&ours)
+        ),
+    );
     type Described = ([Vec<u8>; 3], u64, f64, Vec<(String, u64, u64)>);
     let [of_ours, of_theirs]: [Described; 2] = serde_json::from_str(&printed).unwrap();
     let [distinct, quantiles, hitters] = &of_theirs.0;

@@ -50,7 +50,7 @@ use self::staged::{Staged, discard};
 use millpond_connector::error::{Error, ErrorKind, Result};
 use millpond_connector::files::check_local_path;
 use millpond_connector::sink::{
-    Cursor, Encode, EncodedSink, Guarantee, Records, Sink, SinkStart, SourcePositions, Text,
+    Cursor, Encode, EncodedSink, Guarantee, Records, Sink, SinkCapabilities, SinkStart, SourcePositions, Text,
 };
 use millpond_connector::time::BatchTime;
 use millpond_wal::durable::{
@@ -314,13 +314,8 @@ impl<E: Send + 'static> Sink for FileSink<E> {
         true
     }
 
-    /// Each batch has its own directory, whichever commit includes it.
-    fn takes_several_batches(&self) -> bool {
-        true
-    }
-
-    fn takes_pieces(&self) -> bool {
-        true
+    fn capabilities(&self) -> SinkCapabilities {
+        SinkCapabilities { takes_several_batches: true, takes_pieces: true, ..SinkCapabilities::default() }
     }
 
     fn idle_until(&self) -> Option<BatchTime> {
@@ -373,7 +368,7 @@ impl Files {
         if self.lock.is_none() {
             self.lock = Some(lock(&own, &self.directory)?);
         }
-        fail::fail_point!(failpoints::SINK_FENCED);
+        millpond_connector::failpoints::reach(failpoints::SINK_FENCED);
         let committed = cursor_file::read(&own)?;
         if committed.is_none() {
             sync_above(&own)?;
@@ -427,7 +422,7 @@ impl Files {
             // The cursor that lists this rename is about to be replaced.
             sync_directory(&self.directory).inspect_err(|_| self.rename_to_sync = true)?;
         }
-        fail::fail_point!(failpoints::OUTPUT_WRITTEN);
+        millpond_connector::failpoints::reach(failpoints::OUTPUT_WRITTEN);
         cursor_file::stage(&own, &Committed { cursor: cursor.clone(), staged: staged.clone(), open })?;
         self.output = Output::Prepared(staged);
         Ok(())
@@ -439,14 +434,14 @@ impl Files {
         };
         let staged = std::mem::take(staged);
         let own = self.own();
-        fail::fail_point!(failpoints::BEFORE_COMMIT);
+        millpond_connector::failpoints::reach(failpoints::BEFORE_COMMIT);
         cursor_file::commit(&own)?;
-        fail::fail_point!(failpoints::AFTER_COMMIT);
+        millpond_connector::failpoints::reach(failpoints::AFTER_COMMIT);
         for name in staged.into_iter().map(name_of) {
             rename(&own.join(&name), &self.directory.join(&name))?;
             self.rename_to_sync = true;
         }
-        fail::fail_point!(failpoints::FILES_RENAMED);
+        millpond_connector::failpoints::reach(failpoints::FILES_RENAMED);
         self.output = Output::None;
         Ok(())
     }

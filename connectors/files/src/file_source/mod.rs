@@ -62,8 +62,9 @@ use millpond_connector::cluster::Task;
 use millpond_connector::error::{BoxError, Error, ErrorKind, Result};
 use millpond_connector::files::FileStore;
 use millpond_connector::source::{
-    Chunks, DataLoss, Decode, DecodeWith, FedRecord, FormerPositions, Json, OnMalformed, PartitionPosition, PassedOver,
-    Plan, PlanRequest, RecordRef, Replay, Source, SourceOutput, SourcePartition, SourceStart, SourceStatus, Utf8,
+    Admin, Backlog, Chunks, DataLoss, Decode, DecodeWith, FedRecord, FormerPositions, Json, OnMalformed, Pacing,
+    PartitionPosition, PassedOver, Plan, PlanRequest, RecordRef, Replay, Source, SourceOutput, SourcePartition,
+    SourceStart, SourceStatus, Utf8,
 };
 use millpond_connector::time::BatchTime;
 
@@ -357,10 +358,6 @@ impl<T: Send + 'static> Source for FileSource<T> {
         self.running()?.plan(request)
     }
 
-    fn pending_since(&mut self, request: &PlanRequest) -> Result<Option<BatchTime>> {
-        self.running()?.pending_since(request)
-    }
-
     fn read(&mut self, plan: &Plan) -> Result<Vec<Arc<dyn SourcePartition<T>>>> {
         let mut reading = reading(&self.place, &self.format, &self.settings, self.running.as_ref());
         let partitions = decode_plan(&plan.read, &mut reading)?;
@@ -378,6 +375,48 @@ impl<T: Send + 'static> Source for FileSource<T> {
         Ok(())
     }
 
+    fn is_idle(&mut self, request: &PlanRequest, waker: &Waker) -> Result<bool> {
+        waker.wake_by_ref();
+        self.running()?.is_idle(request)
+    }
+
+    fn backlog(&self) -> Backlog {
+        Backlog {
+            is_behind: self.running.as_ref().is_some_and(Running::is_behind),
+            awaits_correction: self.running.as_ref().is_some_and(|running| running.has_refused.load(Ordering::Relaxed)),
+            has_pending: self.running.as_ref().is_some_and(Running::has_pending),
+            ..Backlog::default()
+        }
+    }
+
+    fn status(&self) -> SourceStatus {
+        self.running.as_ref().map(Running::status).unwrap_or_default()
+    }
+
+    fn feed(&self, records: Vec<FedRecord>) -> Result<Arc<dyn SourcePartition<T>>> {
+        let fed = FedPartition {
+            records: fed_bytes(records, &self.format),
+            decoder: self.decoder.clone(),
+            format: self.format.clone(),
+            on_malformed: self.settings.on_malformed,
+        };
+        Ok(marked::wrap(Arc::new(fed), self.marker))
+    }
+
+    fn pacing(&mut self) -> &mut dyn Pacing {
+        self
+    }
+
+    fn admin(&mut self) -> &mut dyn Admin {
+        self
+    }
+}
+
+impl<T: Send + 'static> Pacing for FileSource<T> {
+    fn pending_since(&mut self, request: &PlanRequest) -> Result<Option<BatchTime>> {
+        self.running()?.pending_since(request)
+    }
+
     fn survey_partitions(&mut self) -> bool {
         self.settings.surveys = true;
         true
@@ -390,16 +429,9 @@ impl<T: Send + 'static> Source for FileSource<T> {
     fn is_loaded(&mut self) -> bool {
         self.running.as_mut().is_some_and(Running::is_loaded)
     }
+}
 
-    fn is_idle(&mut self, request: &PlanRequest, waker: &Waker) -> Result<bool> {
-        waker.wake_by_ref();
-        self.running()?.is_idle(request)
-    }
-
-    fn is_behind(&self) -> bool {
-        self.running.as_ref().is_some_and(Running::is_behind)
-    }
-
+impl<T: Send + 'static> Admin for FileSource<T> {
     fn can_plan_again(&self, plan: &Plan, is_first: bool) -> bool {
         let has_skipped =
             || ledger::Ledger::decode(&plan.positions, self.place.store.root()).map_or(true, |it| it.skips_files());
@@ -411,30 +443,8 @@ impl<T: Send + 'static> Source for FileSource<T> {
         self.running.iter_mut().for_each(|running| running.report_gone(plan));
     }
 
-    fn awaits_correction(&self) -> bool {
-        self.running.as_ref().is_some_and(|running| running.has_refused.load(Ordering::Relaxed))
-    }
-
-    fn has_pending(&self) -> bool {
-        self.running.as_ref().is_some_and(Running::has_pending)
-    }
-
-    fn status(&self) -> SourceStatus {
-        self.running.as_ref().map(Running::status).unwrap_or_default()
-    }
-
     fn passed_over(&self) -> PassedOver {
         self.running.as_ref().map(|running| running.report.passed_over()).unwrap_or_default()
-    }
-
-    fn feed(&self, records: Vec<FedRecord>) -> Result<Arc<dyn SourcePartition<T>>> {
-        let fed = FedPartition {
-            records: fed_bytes(records, &self.format),
-            decoder: self.decoder.clone(),
-            format: self.format.clone(),
-            on_malformed: self.settings.on_malformed,
-        };
-        Ok(marked::wrap(Arc::new(fed), self.marker))
     }
 }
 

@@ -234,7 +234,7 @@ fn h24_a_large_file_spreads_over_batches_by_whole_lines() {
     let mut source = started(FileSource::directory(folder.path()).batch_limit_bytes(2000).partition_bytes(500), None);
     let mut all = Vec::new();
     let mut batches = 0;
-    while batches == 0 || source.has_pending() {
+    while batches == 0 || source.backlog().has_pending {
         batches += 1;
         let plan = plan(&mut source, batches * 1000);
         assert!(source.read(&plan).unwrap().len() <= 5);
@@ -280,7 +280,7 @@ fn h24_a_restart_reads_the_same_and_goes_on_behind_it() {
         );
         positions = Some(plan.positions);
         all.extend(records);
-        if !first.has_pending() {
+        if !first.backlog().has_pending {
             break;
         }
     }
@@ -408,7 +408,7 @@ fn after_stop_receiving_plans_are_empty_and_keep_their_positions() {
     source.stop_receiving(Duration::from_secs(10)).unwrap();
     folder.put("b", "two\n", 1500);
     let last = plan(&mut source, 2000);
-    assert!(last.records == 0 && !source.has_pending());
+    assert!(last.records == 0 && !source.backlog().has_pending);
     let mut next = started(FileSource::directory(folder.path()), Some(last.positions));
     assert_eq!(batch(&mut next, 3000), ["two"]);
 }

@@ -1,6 +1,6 @@
 //! The Kafka calls that the sink needs: those of a transactional producer, and of a reader of the cursor topic.
 //!
-//! Implemented with librdkafka (`librdkafka.rs`), and by a model for simulations ([`crate::simulation`]). The modules
+//! Implemented with librdkafka (`librdkafka.rs`), and by a model for simulations (`crate::simulation`). The modules
 //! `producer`, `cursors` and `group` decide which call comes next and how to react to its outcome.
 
 use std::fmt;

@@ -65,7 +65,7 @@ impl Group {
         for id in old_ids {
             self.shut_out(&state.settings, id)?;
         }
-        fail::fail_point!(crate::failpoint::SINK_FENCED);
+        millpond_connector::failpoints::reach(crate::failpoint::SINK_FENCED);
         if !is_new {
             // Negative control: trusts the return codes of this process's commits instead of reading the cursors.
             let believed = (controls::broken("break-commit-code-trusted") || controls::broken("break-expired-ignored"))

@@ -157,7 +157,7 @@ impl Group {
         };
         let begun = producer.begin();
         self.decide(&mut state, begun)?;
-        fail::fail_point!(crate::failpoint::TRANSACTION_BEGUN);
+        millpond_connector::failpoints::reach(crate::failpoint::TRANSACTION_BEGUN);
         let (sent, offsets) = self.send_changed_offsets(&mut state, positions);
         state.transaction = Transaction::Open(Open {
             batch,
@@ -166,7 +166,7 @@ impl Group {
             offsets,
         });
         self.decide(&mut state, sent)?;
-        fail::fail_point!(crate::failpoint::OFFSETS_SENT);
+        millpond_connector::failpoints::reach(crate::failpoint::OFFSETS_SENT);
         Ok(())
     }
 
@@ -213,7 +213,7 @@ impl Group {
     fn complete(&self, state: &mut State, open: &Open) -> Outcome<()> {
         let Some(producer) = &mut state.producer else { return Err(lost_producer()) };
         producer.drain()?;
-        fail::fail_point!(crate::failpoint::OUTPUT_WRITTEN);
+        millpond_connector::failpoints::reach(crate::failpoint::OUTPUT_WRITTEN);
         let mut records = Records::new();
         for (sink, cursor) in &open.cursors {
             records.push(Some(sink.as_bytes()), Some(&cursor.encode()));
@@ -245,7 +245,7 @@ impl Group {
                 return Err(not_prepared());
             }
         };
-        fail::fail_point!(crate::failpoint::BEFORE_COMMIT);
+        millpond_connector::failpoints::reach(crate::failpoint::BEFORE_COMMIT);
         let committed = match &mut state.producer {
             Some(producer) => producer.commit(),
             None => Err(lost_producer()),
@@ -259,7 +259,7 @@ impl Group {
         };
         match committed {
             Ok(()) => {
-                fail::fail_point!(crate::failpoint::AFTER_COMMIT);
+                millpond_connector::failpoints::reach(crate::failpoint::AFTER_COMMIT);
                 state.fenced_in_a_row = 0;
                 let mut left = open.sinks;
                 left.remove(sink);

@@ -27,7 +27,8 @@ use std::time::Duration;
 use millpond_connector::cluster::Task;
 use millpond_connector::remedy::option;
 use millpond_connector::sink::{
-    Cursor, Encode, Encoded, EncodedSink, Guarantee, Json, KeyedJson, Records, Sink, SinkStart, SourcePositions, Text,
+    Cursor, Encode, Encoded, EncodedSink, Guarantee, Json, KeyedJson, Records, Sink, SinkCapabilities, SinkStart,
+    SourcePositions, Text,
 };
 use millpond_connector::{BatchTime, Error, ErrorKind, Result};
 
@@ -227,6 +228,7 @@ impl KafkaSink {
     }
 
     /// Replaces the cluster, for simulations.
+    #[cfg(feature = "model")]
     pub(crate) fn on(mut self, clients: impl Cluster + 'static) -> Self {
         self.clients = Arc::new(clients);
         self
@@ -321,12 +323,16 @@ impl Sink for KafkaSink {
         if self.plain.is_some() { Guarantee::AtLeastOnce } else { Guarantee::Transactional }
     }
 
-    fn is_at_least_once_by_name(&self) -> bool {
-        self.plain.is_some()
-    }
-
-    fn has_time_limit(&self) -> bool {
-        self.options.has_time_limit
+    fn capabilities(&self) -> SinkCapabilities {
+        SinkCapabilities {
+            is_at_least_once_by_name: self.plain.is_some(),
+            has_time_limit: self.options.has_time_limit,
+            transaction: self.joined.as_ref().map(|joined| Arc::as_ptr(&joined.group).addr() as u64),
+            takes_several_batches: true,
+            takes_pieces: true,
+            has_tombstones: true,
+            ..SinkCapabilities::default()
+        }
     }
 
     fn describe(&self) -> String {
@@ -387,10 +393,6 @@ impl Sink for KafkaSink {
         }
     }
 
-    fn transaction(&self) -> Option<u64> {
-        self.joined.as_ref().map(|joined| Arc::as_ptr(&joined.group).addr() as u64)
-    }
-
     fn would_publish(&self, positions: &[SourcePositions]) -> bool {
         self.joined.as_ref().is_some_and(|joined| joined.group.has_new_offsets(positions))
     }
@@ -398,15 +400,6 @@ impl Sink for KafkaSink {
     fn begin(&mut self, batch: BatchTime, positions: &[SourcePositions]) -> Result<()> {
         let Some(joined) = self.joined()? else { return Ok(()) };
         joined.group.begin(&joined.name, batch, positions)
-    }
-
-    /// A transaction costs tens of milliseconds, whatever its size.
-    fn takes_several_batches(&self) -> bool {
-        true
-    }
-
-    fn takes_pieces(&self) -> bool {
-        true
     }
 
     fn idle_until(&self) -> Option<BatchTime> {
@@ -418,10 +411,6 @@ impl Sink for KafkaSink {
             Some(plain) => plain.write(topic, records, self.options.broker_timeout),
             None => self.joined.as_ref().ok_or_else(not_started)?.group.write(topic, records),
         })
-    }
-
-    fn has_tombstones(&self) -> bool {
-        true
     }
 
     fn prepare(&mut self, cursor: &Cursor) -> Result<()> {

@@ -6,8 +6,8 @@ use std::time::Duration;
 
 use millpond_connector::cluster::Task;
 use millpond_connector::source::{
-    Decode, Division, FedRecord, FormerPositions, NextTime, PartitionPosition, Plan, PlanRequest, Prefetch, Replay,
-    Source, SourcePartition, SourceStart, SourceStatus, Use, by_partition,
+    Admin, Backlog, Capabilities, Decode, Division, FedRecord, FormerPositions, NextTime, Pacing, PartitionPosition,
+    Plan, PlanRequest, Prefetch, Replay, Source, SourcePartition, SourceStart, SourceStatus, Use, by_partition,
 };
 use millpond_connector::{BatchTime, Error, ErrorKind, Result};
 
@@ -34,21 +34,11 @@ impl<D: Decode> Source for KafkaSource<D> {
         if self.options.keep_records_in_log { Replay::FromLog } else { Replay::ByPosition }
     }
 
-    /// A rescale needs the positions of all cluster tasks.
-    fn can_plan_again(&self, _: &Plan, is_first: bool) -> bool {
-        !is_first || self.options.starting == StartingOffsets::Earliest && self.options.task.is_none()
-    }
-
-    fn division(&self) -> Division {
-        if self.options.is_co_partitioned { Division::Keys } else { Division::Partitions }
-    }
-
-    fn needs(&self, application: &str) -> Result<Vec<millpond_connector::Need>> {
-        self.options.needs(application)
-    }
-
-    fn join_cluster(&mut self) {
-        self.options.is_in_cluster = true;
+    fn capabilities(&self) -> Capabilities {
+        Capabilities {
+            division: if self.options.is_co_partitioned { Division::Keys } else { Division::Partitions },
+            ..Capabilities::default()
+        }
     }
 
     fn divide(&mut self, task: &Task) -> Result<()> {
@@ -69,21 +59,6 @@ impl<D: Decode> Source for KafkaSource<D> {
         by_partition(former, &|partition| self.reads(partition))
     }
 
-    fn check_start(&self, positions: &[PartitionPosition]) -> Result<()> {
-        self.options.check_new_topics(&crate::position::topics_of(positions))
-    }
-
-    fn seek(&self, position: &[u8], to: millpond_connector::source::SeekTo) -> Result<Vec<u8>> {
-        Ok(crate::position::Position::decode(position)?.moved(to)?.encode())
-    }
-
-    fn prefetch(&mut self, prefetch: &Prefetch<'_>) {
-        // `start` reports wrong settings.
-        if self.options.check().is_ok() {
-            self.prefetched = Prefetched::begin(&self.options, prefetch);
-        }
-    }
-
     /// May be called again after a failure. Received records are dropped and read again.
     fn start(&mut self, start: SourceStart) -> Result<()> {
         let prefetched = self.prefetched.take();
@@ -98,14 +73,6 @@ impl<D: Decode> Source for KafkaSource<D> {
     fn plan(&mut self, request: &PlanRequest) -> Result<Plan> {
         let running = self.running.as_mut().ok_or_else(not_started)?;
         running.plan(request)
-    }
-
-    /// With a record limit per batch, missed batches share the backlog. Without one, the newest batch takes all of it.
-    fn pending_since(&mut self, request: &PlanRequest) -> Result<Option<BatchTime>> {
-        let limits = self.options.limits.of_batch(request);
-        let running = self.running.as_mut().ok_or_else(not_started)?;
-        let has_limit = limits.most.or(limits.total).is_some();
-        Ok((has_limit && running.has_backlog(&limits)).then(BatchTime::default))
     }
 
     fn read(&mut self, plan: &Plan) -> Result<Vec<Arc<dyn SourcePartition<D::Item>>>> {
@@ -145,49 +112,20 @@ impl<D: Decode> Source for KafkaSource<D> {
         Ok(())
     }
 
-    /// Logged blocks are planned before a graceful stop. Records that are only on the broker can stay there.
-    fn has_pending(&self) -> bool {
-        self.running.as_ref().is_some_and(Running::has_logged_records)
-    }
-
-    fn survey_partitions(&mut self) -> bool {
-        self.options.surveys = true;
-        true
-    }
-
-    fn is_loaded(&mut self) -> bool {
-        self.running.as_mut().is_some_and(|running| running.load.is_complete(&running.shared))
-    }
-
-    fn reload(&mut self) -> bool {
-        self.running.as_mut().map(|running| running.load.reset()).is_some()
-    }
-
-    fn expect_use(&mut self, usage: Use<'_>) {
-        if let Use::Aligned(limit_ms) = usage {
-            self.options.block_span_ms = limit_ms;
+    fn backlog(&self) -> Backlog {
+        Backlog {
+            has_pending: self.running.as_ref().is_some_and(Running::has_logged_records),
+            can_hurry: self.options.limits.are_open(),
+            is_behind: self
+                .running
+                .as_ref()
+                .is_some_and(|running| running.shared.queues().are_behind(&self.options.limits)),
+            ..Backlog::default()
         }
-    }
-
-    fn next_time(&self) -> Option<NextTime> {
-        self.running.as_ref()?.shared.queues().next_time(|queue| queue.origin.is_read && queues::is_reached(queue))
     }
 
     fn is_idle(&mut self, _: &PlanRequest, waker: &Waker) -> Result<bool> {
         Ok(self.running.as_ref().is_some_and(|running| running.shared.is_idle(waker)))
-    }
-
-    fn can_hurry(&self) -> bool {
-        self.options.limits.are_open()
-    }
-
-    fn is_behind(&self) -> bool {
-        self.running.as_ref().is_some_and(|running| running.shared.queues().are_behind(&self.options.limits))
-    }
-
-    fn is_fetching(&self, request: &PlanRequest) -> bool {
-        let limits = self.options.limits.of_batch(request);
-        self.running.as_ref().is_some_and(|running| running.shared.is_fetching(&limits))
     }
 
     fn status(&self) -> SourceStatus {
@@ -219,6 +157,82 @@ impl<D: Decode> Source for KafkaSource<D> {
             on_malformed: self.options.on_malformed,
             metrics: Arc::clone(&self.metrics),
         }))
+    }
+
+    fn pacing(&mut self) -> &mut dyn Pacing {
+        self
+    }
+
+    fn admin(&mut self) -> &mut dyn Admin {
+        self
+    }
+}
+
+impl<D: Decode> Pacing for KafkaSource<D> {
+    fn prefetch(&mut self, prefetch: &Prefetch<'_>) {
+        // `start` reports wrong settings.
+        if self.options.check().is_ok() {
+            self.prefetched = Prefetched::begin(&self.options, prefetch);
+        }
+    }
+
+    /// With a record limit per batch, missed batches share the backlog. Without one, the newest batch takes all of it.
+    fn pending_since(&mut self, request: &PlanRequest) -> Result<Option<BatchTime>> {
+        let limits = self.options.limits.of_batch(request);
+        let running = self.running.as_mut().ok_or_else(not_started)?;
+        let has_limit = limits.most.or(limits.total).is_some();
+        Ok((has_limit && running.has_backlog(&limits)).then(BatchTime::default))
+    }
+
+    fn survey_partitions(&mut self) -> bool {
+        self.options.surveys = true;
+        true
+    }
+
+    fn is_loaded(&mut self) -> bool {
+        self.running.as_mut().is_some_and(|running| running.load.is_complete(&running.shared))
+    }
+
+    fn reload(&mut self) -> bool {
+        self.running.as_mut().map(|running| running.load.reset()).is_some()
+    }
+
+    fn expect_use(&mut self, usage: Use<'_>) {
+        if let Use::Aligned(limit_ms) = usage {
+            self.options.block_span_ms = limit_ms;
+        }
+    }
+
+    fn next_time(&self) -> Option<NextTime> {
+        self.running.as_ref()?.shared.queues().next_time(|queue| queue.origin.is_read && queues::is_reached(queue))
+    }
+
+    fn is_fetching(&self, request: &PlanRequest) -> bool {
+        let limits = self.options.limits.of_batch(request);
+        self.running.as_ref().is_some_and(|running| running.shared.is_fetching(&limits))
+    }
+}
+
+impl<D: Decode> Admin for KafkaSource<D> {
+    /// A rescale needs the positions of all cluster tasks.
+    fn can_plan_again(&self, _: &Plan, is_first: bool) -> bool {
+        !is_first || self.options.starting == StartingOffsets::Earliest && self.options.task.is_none()
+    }
+
+    fn needs(&self, application: &str) -> Result<Vec<millpond_connector::Need>> {
+        self.options.needs(application)
+    }
+
+    fn join_cluster(&mut self) {
+        self.options.is_in_cluster = true;
+    }
+
+    fn check_start(&self, positions: &[PartitionPosition]) -> Result<()> {
+        self.options.check_new_topics(&crate::position::topics_of(positions))
+    }
+
+    fn seek(&self, position: &[u8], to: millpond_connector::source::SeekTo) -> Result<Vec<u8>> {
+        Ok(crate::position::Position::decode(position)?.moved(to)?.encode())
     }
 }
 

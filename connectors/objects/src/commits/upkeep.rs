@@ -25,7 +25,7 @@ pub(super) fn run(target: &Target, entry: Entry, garbage: &[PathBuf]) -> Result<
 
 fn ship(Target { files, log, format, task }: &Target, parts: &[Part]) -> Result<()> {
     let (Some(first), Some(last)) = (parts.first(), parts.last()) else { return Ok(()) };
-    fail::fail_point!(crate::failpoint::SHIPMENT_NOTED);
+    millpond_connector::failpoints::reach(crate::failpoint::SHIPMENT_NOTED);
     let from = format!("{:013}-{:05}", first.batches_ms.0, first.index);
     let name =
         format!("batches-{from}-to-{:013}-{:05}-task-{task}.{}", last.batches_ms.1, last.index, format.extension());
@@ -41,6 +41,6 @@ fn ship(Target { files, log, format, task }: &Target, parts: &[Part]) -> Result<
     } else {
         format.ship(&mut parts.iter().map(content), files, &name)?;
     }
-    fail::fail_point!(crate::failpoint::OBJECT_WRITTEN);
+    millpond_connector::failpoints::reach(crate::failpoint::OBJECT_WRITTEN);
     Ok(())
 }

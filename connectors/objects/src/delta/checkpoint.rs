@@ -40,7 +40,7 @@ pub(super) fn write(snapshot: &Snapshot, version: u64, is_kept: impl Fn(&Value) 
     snapshot.each_removed(&mut |_, remove| if is_kept(remove) { add("remove", remove) } else { Ok(()) })?;
     file.write(&rows.to_record_batch().map_err(failed)?)?;
     file.finish(&snapshot.files, paths::checkpoint(version), Vec::new())?;
-    fail::fail_point!(crate::failpoint::TABLE_CHECKPOINT_WRITTEN);
+    millpond_connector::failpoints::reach(crate::failpoint::TABLE_CHECKPOINT_WRITTEN);
     snapshot.files.overwrite(paths::LAST_CHECKPOINT, json!({"version": version, "size": actions}).to_string())?;
     Ok(actions)
 }

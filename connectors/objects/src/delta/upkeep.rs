@@ -149,7 +149,7 @@ impl Work {
         if joined.is_empty() {
             return outcome;
         }
-        fail::fail_point!(crate::failpoint::TABLE_COMPACTED);
+        millpond_connector::failpoints::reach(crate::failpoint::TABLE_COMPACTED);
         for (_, add) in &joined {
             check_exists(&files, &replay::decode_path(add["add"]["path"].as_str().unwrap_or_default()))?;
         }

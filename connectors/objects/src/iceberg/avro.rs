@@ -58,7 +58,9 @@ fn value(schema: &Schema, datum: &Datum) -> Option<Value> {
         (Schema::Boolean, Datum::Bool(value)) => Value::Boolean(*value),
         (Schema::Int | Schema::Date, Datum::Number(number)) => Value::Int((*number).try_into().ok()?),
         (Schema::Long | Schema::TimeMicros | Schema::TimestampMicros, Datum::Number(number)) => Value::Long(*number),
-        (Schema::Decimal(_), Datum::Decimal(units)) => Value::Decimal(apache_avro::Decimal::new(units.to_be_bytes()).ok()?),
+        (Schema::Decimal(_), Datum::Decimal(units)) => {
+            Value::Decimal(apache_avro::Decimal::new(units.to_be_bytes()).ok()?)
+        }
         (Schema::String, Datum::Bytes(bytes)) => Value::String(String::from_utf8(bytes.clone()).ok()?),
         (Schema::Bytes, Datum::Bytes(bytes)) => Value::Bytes(bytes.clone()),
         (Schema::Fixed(_) | Schema::Uuid(_), Datum::Bytes(bytes)) => Value::Fixed(bytes.len(), bytes.clone()),

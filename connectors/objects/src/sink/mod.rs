@@ -12,7 +12,7 @@ use std::time::Duration;
 use millpond_connector::cluster::Task;
 use millpond_connector::files::{FileStore, Finished};
 use millpond_connector::sink::{
-    Cursor, Encode, EncodedSink, Guarantee, Json, Records, Sink, SinkStart, SourcePositions, Text,
+    Cursor, Encode, EncodedSink, Guarantee, Json, Records, Sink, SinkCapabilities, SinkStart, SourcePositions, Text,
 };
 use millpond_connector::{BatchTime, Error, ErrorKind, Result};
 use millpond_files::{CsvCells, CsvOptions, FileSink};
@@ -336,8 +336,8 @@ where
         started.local.begin(batch, positions)
     }
 
-    fn takes_several_batches(&self) -> bool {
-        true
+    fn capabilities(&self) -> SinkCapabilities {
+        SinkCapabilities { takes_several_batches: true, takes_pieces: true, ..SinkCapabilities::default() }
     }
 
     fn encoding(&self) -> Vec<u8> {
@@ -346,10 +346,6 @@ where
         } else {
             self.format.name().into()
         }
-    }
-
-    fn takes_pieces(&self) -> bool {
-        true
     }
 
     fn idle_until(&self) -> Option<BatchTime> {

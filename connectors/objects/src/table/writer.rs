@@ -199,7 +199,7 @@ impl Fenced {
                 Written { last_ms, began_ms, shape, layout, files, keys, replaced: Replaced::new() }
             }
         };
-        fail::fail_point!(crate::failpoint::TABLE_FILES_WRITTEN);
+        millpond_connector::failpoints::reach(crate::failpoint::TABLE_FILES_WRITTEN);
         written.files.iter().try_for_each(|file| data::check_exists(self.log.files(), &file.path))?;
         let committed = race(&self.log.files().clone(), || {
             if self.has(batches_ms)? {

@@ -32,8 +32,8 @@ use std::sync::{Arc, mpsc};
 use std::time::Duration;
 
 use millpond_connector::source::{DataLoss, OwnedRecord, RecordRef, Use};
+use millpond_connector::source::{Receiver, ReceiverHandle, ReceiverSource};
 use millpond_connector::{BoxError, Error, ErrorKind, Result, guard};
-use millpond_files::{Receiver, ReceiverHandle, ReceiverSource};
 use serde::de::DeserializeOwned;
 
 pub use self::any_change::AnyChange;

@@ -14,7 +14,7 @@ use std::thread::{self, JoinHandle};
 use std::time::{Duration, Instant};
 
 use millpond_connector::source::{DataLoss, OwnedRecord};
-use millpond_files::{Receiver, ReceiverHandle, ReceiverSource};
+use millpond_connector::source::{Receiver, ReceiverHandle, ReceiverSource};
 use socket2::{SockRef, TcpKeepalive};
 
 use self::protocol::{Input, framed, read_message};

@@ -9,7 +9,7 @@ use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
 use millpond_connector::source::{DataLoss, OwnedRecord};
-use millpond_files::{Receiver, ReceiverHandle, ReceiverSource};
+use millpond_connector::source::{Receiver, ReceiverHandle, ReceiverSource};
 
 use self::connection::Client;
 use crate::policy;

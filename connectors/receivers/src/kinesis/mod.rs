@@ -15,7 +15,7 @@ use std::thread::JoinHandle;
 use millpond_connector::ErrorKind;
 use millpond_connector::clock::{Clock, SystemClock};
 use millpond_connector::source::{DataLoss, OwnedRecord};
-use millpond_files::{Receiver, ReceiverHandle, ReceiverSource};
+use millpond_connector::source::{Receiver, ReceiverHandle, ReceiverSource};
 use millpond_objects::aws::AwsClient;
 
 use self::answers::parse_arn;

@@ -8,8 +8,8 @@ use std::sync::{Arc, Mutex, PoisonError};
 use std::thread::JoinHandle;
 
 use millpond_connector::source::{DataLoss, OwnedRecord};
+use millpond_connector::source::{Receiver, ReceiverHandle, ReceiverSource};
 use millpond_connector::{Error, Result};
-use millpond_files::{Receiver, ReceiverHandle, ReceiverSource};
 
 use crate::policy::{self, Access};
 

@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use millpond::Result;
 use millpond::prelude::*;
-use millpond::source::{PassedOver, Plan, PlanRequest, Replay, Source, SourcePartition, SourceStart};
+use millpond::source::{Admin, PassedOver, Plan, PlanRequest, Replay, Source, SourcePartition, SourceStart};
 
 fn top(target: &std::path::Path) -> (Option<i32>, String, String) {
     let output = Command::new(env!("CARGO_BIN_EXE_millpond")).args(["top", "--once"]).arg(target).output().unwrap();
@@ -51,22 +51,35 @@ impl Source for Choosy {
     fn kind(&self) -> &'static str {
         "choosy"
     }
+
     fn identity(&self) -> String {
         String::new()
     }
+
     fn replay(&self) -> Replay {
         Replay::ByPosition
     }
+
     fn start(&mut self, _: SourceStart) -> Result<()> {
         Ok(())
     }
+
     fn plan(&mut self, _: &PlanRequest) -> Result<Plan> {
         Ok(Plan::default())
     }
+
     fn read(&mut self, _: &Plan) -> Result<Vec<Arc<dyn SourcePartition<String>>>> {
         Ok(Vec::new())
     }
+
     fn release(&mut self, _: BatchTime) {}
+
+    fn admin(&mut self) -> &mut dyn Admin {
+        self
+    }
+}
+
+impl Admin for Choosy {
     fn passed_over(&self) -> PassedOver {
         let mut files = PassedOver::default();
         (files.count, files.incidents) = (self.0, 1);

@@ -10,7 +10,7 @@ use super::{MemberLog, Membership, Shuffle, Shuffled, Tail, TailRecord, Task, Ta
 use crate::clock::{Clock, SystemClock};
 use crate::error::{Error, ErrorKind, Result};
 use crate::plan::PartitionPosition;
-use crate::sink::{Cursor, Guarantee, Records, Sink, SinkStart, SourcePositions};
+use crate::sink::{Cursor, Guarantee, Records, Sink, SinkCapabilities, SinkStart, SourcePositions};
 use crate::source::partitioned::position;
 use crate::source::{OwnedRecord, PartitionedLog, PartitionedSource, RecordRef};
 use crate::time::BatchTime;
@@ -290,8 +290,8 @@ impl Sink for MemorySink {
         Ok(())
     }
 
-    fn takes_several_batches(&self) -> bool {
-        true
+    fn capabilities(&self) -> SinkCapabilities {
+        SinkCapabilities { takes_several_batches: true, ..SinkCapabilities::default() }
     }
 
     fn write(&mut self, _: BatchTime, records: Records) -> Result<()> {

@@ -37,6 +37,27 @@ pub enum Guarantee {
     AtLeastOnce,
 }
 
+/// How the engine may use a sink.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct SinkCapabilities {
+    /// Later batches may also be written between `begin` and `prepare`. They are then committed together with the first one, under
+    /// the cursor of the last one. Batches computed during a commit can therefore share the next commit.
+    pub takes_several_batches: bool,
+    /// `write` may get large output of one task in several calls, which bounds its memory.
+    pub takes_pieces: bool,
+    /// A record without a value deletes its key. [`KeyedJson`] then writes `None` like that.
+    pub has_tombstones: bool,
+    /// The program has limited the wait for the sink's server, so errors of the kind [`ErrorKind::Retry`] count against
+    /// `recovery_attempts`. Otherwise the pipeline waits until the server is back.
+    pub has_time_limit: bool,
+    /// The program has already accepted at-least-once delivery, by the name of a call on this sink.
+    pub is_at_least_once_by_name: bool,
+    /// Only `commit` shows the records to what may refuse them. Such a sink commits before the others.
+    pub checks_in_commit: bool,
+    /// A number that the sinks have in common which commit in one transaction. Known after [`Sink::read_cursor`].
+    pub transaction: Option<u64>,
+}
+
 /// Commits the output of each batch to an external system.
 ///
 /// Check settings and connect in [`read_cursor`](Sink::read_cursor), not in the constructor, because tests replace
@@ -52,6 +73,11 @@ pub trait Sink: Send + 'static {
     /// gets output from the log only if this is as in the program that has logged it. Default: its description.
     fn encoding(&self) -> Vec<u8> {
         self.describe().into_bytes()
+    }
+
+    /// Returns how the engine may use the sink. By default, it gets one batch for each commit, and one call for each task's output.
+    fn capabilities(&self) -> SinkCapabilities {
+        SinkCapabilities::default()
     }
 
     /// Tells the sink which task of a cluster it belongs to. Each task has its own copy of this sink. Called before
@@ -98,35 +124,6 @@ pub trait Sink: Send + 'static {
         false
     }
 
-    /// Returns whether a record without a value deletes its key. [`KeyedJson`] then writes `None` like that. Default: false.
-    fn has_tombstones(&self) -> bool {
-        false
-    }
-
-    /// Returns whether the program has already accepted at-least-once delivery, by the name of a call on this sink.
-    #[doc(hidden)]
-    fn is_at_least_once_by_name(&self) -> bool {
-        false
-    }
-
-    /// Returns whether the program has limited the wait for the sink's server. Errors of the kind [`ErrorKind::Retry`] then count
-    /// against `recovery_attempts`. Default: false, and the pipeline waits until the server is back.
-    fn has_time_limit(&self) -> bool {
-        false
-    }
-
-    /// Returns whether only `commit` shows the records to what may refuse them. Such a sink commits before the others.
-    #[doc(hidden)]
-    fn checks_in_commit(&self) -> bool {
-        false
-    }
-
-    /// Returns a number that the sinks have in common which commit in one transaction. Known after [`read_cursor`](Sink::read_cursor).
-    #[doc(hidden)]
-    fn transaction(&self) -> Option<u64> {
-        None
-    }
-
     /// Returns whether a commit would publish some of these positions, which then count as output.
     #[doc(hidden)]
     fn would_publish(&self, _: &[SourcePositions]) -> bool {
@@ -136,18 +133,6 @@ pub trait Sink: Send + 'static {
     /// Begins the output of `batch`. `positions` are the sources' positions after the batch. A sink may publish them
     /// for monitoring; Millpond never reads them back.
     fn begin(&mut self, batch: BatchTime, positions: &[SourcePositions]) -> Result<()>;
-
-    /// Returns whether later batches may also be written between `begin` and `prepare`. They are then committed
-    /// together with the first one, under the cursor of the last one. Batches computed during a commit can therefore
-    /// share the next commit. Default: false, so each batch is committed separately.
-    fn takes_several_batches(&self) -> bool {
-        false
-    }
-
-    /// Returns whether `write` may get large output of one task in several calls, which bounds its memory. Default: false.
-    fn takes_pieces(&self) -> bool {
-        false
-    }
 
     /// Returns the time before which the sink needs no batch without output; [`BatchTime::NEVER`] if it needs none. The engine asks
     /// after each commit. It then leaves the sink out of such batches, and may add some between the multiples of the interval during a
@@ -159,7 +144,7 @@ pub trait Sink: Send + 'static {
 
     /// Writes the complete output of one finished task of `batch`. Tasks of a batch may arrive in any order. Batches
     /// arrive in order; output of batches missed before the one that was begun is committed with it. A sink that
-    /// [takes pieces](Sink::takes_pieces) gets output of several megabytes in several calls.
+    /// [takes pieces](SinkCapabilities::takes_pieces) gets output of several megabytes in several calls.
     fn write(&mut self, batch: BatchTime, records: Records) -> Result<()>;
 
     /// Called after all output is written. Flushes it and stages `cursor`, so that only the commit remains.
@@ -324,7 +309,7 @@ pub trait IntoSink {
     /// Returns the sink, and whether at-least-once delivery is accepted.
     fn into_sink(self) -> (Box<dyn Sink>, bool);
 
-    /// Returns [`Sink::has_tombstones`].
+    /// Returns [`SinkCapabilities::has_tombstones`].
     #[doc(hidden)]
     fn takes_tombstones(&self) -> bool {
         false
@@ -333,12 +318,12 @@ pub trait IntoSink {
 
 impl<S: Sink> IntoSink for S {
     fn into_sink(self) -> (Box<dyn Sink>, bool) {
-        let is_accepted = self.is_at_least_once_by_name();
+        let is_accepted = self.capabilities().is_at_least_once_by_name;
         (Box::new(self), is_accepted)
     }
 
     fn takes_tombstones(&self) -> bool {
-        self.has_tombstones()
+        self.capabilities().has_tombstones
     }
 }
 
@@ -348,7 +333,7 @@ impl<S: Sink> IntoSink for AtLeastOnce<S> {
     }
 
     fn takes_tombstones(&self) -> bool {
-        self.0.has_tombstones()
+        self.0.capabilities().has_tombstones
     }
 }
 

@@ -6,7 +6,7 @@ use millpond_state::{ErrorKind as StateKind, OperatorRecord, Snapshot, SnapshotS
 
 use super::place::Place;
 use super::report::InspectedCheckpoint;
-use crate::engine::base::manifest::Manifest;
+use crate::protocol::manifest::Manifest;
 use millpond_connector::error::{Error, ErrorKind, Result};
 use millpond_connector::time::BatchTime;
 

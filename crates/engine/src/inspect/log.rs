@@ -8,8 +8,8 @@ use millpond_wal::{Position, ScanReport, scan};
 
 use super::place::Place;
 use super::report::{InspectedLog, InspectedSegment};
-use crate::engine::base::manifest::Manifest;
-use crate::engine::base::plans::LogState;
+use crate::protocol::manifest::Manifest;
+use crate::storage::plans::LogState;
 use millpond_connector::error::{Error, ErrorKind, Result};
 use millpond_connector::log::LogEntry;
 use millpond_connector::source::BlockId;

@@ -30,7 +30,7 @@ pub use state::{SavedEntry, SavedOperator, SavedState, StoredValue, read_state};
 pub(crate) use state::{saved_state, scratch_directory};
 pub use verify::{Verification, verify};
 
-use crate::engine::stored::status_file;
+use crate::storage::status_file;
 use millpond_connector::error::Result;
 use millpond_connector::inspect::Inspect;
 use place::Place;

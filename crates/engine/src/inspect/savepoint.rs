@@ -5,7 +5,7 @@ use std::path::Path;
 use millpond_state::collect_garbage;
 
 use super::place::Place;
-use crate::engine::stored::savepoint;
+use crate::storage::savepoint;
 use millpond_connector::error::Result;
 use millpond_connector::time::BatchTime;
 

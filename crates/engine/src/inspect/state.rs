@@ -4,15 +4,16 @@ use std::fs::Permissions;
 use std::os::unix::fs::PermissionsExt;
 use std::path::Path;
 
-use crate::stream::{ENTRIES, Fingerprint, PAGES};
+use crate::graph::fingerprint::{Fingerprint, TABLE};
+use crate::operators::state::{ENTRIES, PAGES, ReadState, ScanStored, TIMED};
 use millpond_connector::codec::Document;
 use millpond_state::{OperatorRecord, StateReader, Structure};
 use serde::Serialize;
 
 use super::key_text::{encoded, is_exact, without_spaces};
 use super::place::Place;
-use crate::engine::base::manifest::Manifest;
-use crate::stream::{ReadState, ScanStored, TABLE, TIMED, WINDOW};
+use crate::operators::windows::WINDOW;
+use crate::protocol::manifest::Manifest;
 use millpond_connector::codec;
 use millpond_connector::error::{Error, ErrorKind, Result};
 use millpond_connector::time::BatchTime;

@@ -7,7 +7,7 @@ use std::path::Path;
 use millpond_state::{ErrorKind as StateKind, SnapshotFile, SnapshotStore};
 
 use super::place::Place;
-use crate::engine::base::manifest::Manifest;
+use crate::protocol::manifest::Manifest;
 use millpond_connector::error::{Error, ErrorKind, Result};
 use millpond_connector::time::BatchTime;
 

@@ -224,9 +224,9 @@ impl SnapshotStore for LocalSnapshotStore {
     fn publish(&self, batch: u64, manifest: &[u8]) -> Result<()> {
         self.prepare(batch, manifest)?;
         *lock(&self.prepared) = None;
-        fail::fail_point!(crate::failpoints::MANIFEST_WRITTEN);
+        millpond_connector::failpoints::reach(crate::failpoints::MANIFEST_WRITTEN);
         files::rename_aside(&self.aside_path(batch), &self.manifest_path(batch))?;
-        fail::fail_point!(crate::failpoints::MANIFEST_RENAMED);
+        millpond_connector::failpoints::reach(crate::failpoints::MANIFEST_RENAMED);
         files::sync_directory(&self.directory.join("manifests"))
     }
 

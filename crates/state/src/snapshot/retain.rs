@@ -92,7 +92,7 @@ impl Retention {
                 self.tidy = false;
                 self.sound.remove(&batch);
                 store.withdraw(batch)?;
-                fail::fail_point!(crate::failpoints::CHECKPOINT_DELETED);
+                millpond_connector::failpoints::reach(crate::failpoints::CHECKPOINT_DELETED);
             }
         }
         if !self.tidy && !unknown {

@@ -200,7 +200,7 @@ pub fn a_stop_hands_over_what_there_is<H: SourceHarness>(harness: H) {
     }
     source.stop_receiving(std::time::Duration::from_secs(10)).expect("a stop");
     let deadline = Instant::now() + LIMIT;
-    while source.has_pending() {
+    while source.backlog().has_pending {
         assert!(Instant::now() < deadline, "has_pending must become false after stop_receiving");
         let plan = world.plan(&mut source);
         world.take(read(&mut source, &plan).concat());

@@ -5,7 +5,6 @@
 //! changes may or may not survive.
 
 mod disk;
-pub mod fault;
 
 use std::io;
 use std::path::Path;

@@ -4,8 +4,8 @@
 use std::path::Path;
 use std::sync::Arc;
 
+use millpond_faulty_disk::FaultFileSystem;
 use millpond_wal::fs::FileSystem;
-use millpond_wal::fs::fault::FaultFileSystem;
 use millpond_wal::{Log, LogOptions, Position, Result};
 
 /// Where the log stands in a file system in memory.

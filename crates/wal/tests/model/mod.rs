@@ -7,8 +7,8 @@ use std::path::Path;
 use std::sync::{Arc, mpsc};
 use std::time::Duration;
 
+use millpond_faulty_disk::{Call, EIO, Effect, FaultFileSystem, Keep};
 use millpond_wal::fs::FileSystem;
-use millpond_wal::fs::fault::{Call, EIO, Effect, FaultFileSystem, Keep};
 use millpond_wal::{ErrorKind, Log, LogOptions, Position, scan};
 use proptest::prelude::*;
 

@@ -7,8 +7,8 @@ use crate::common::{
     DIRECTORY, cut, expected, flip, open, open_error, open_on, payload, payloads, segment_path, small, ten_frames,
 };
 use millpond_connector::incidents::{Incident, Incidents};
+use millpond_faulty_disk::{Call, EIO, Effect, FaultFileSystem, Keep};
 use millpond_wal::fs::FileSystem;
-use millpond_wal::fs::fault::{Call, EIO, Effect, FaultFileSystem, Keep};
 use millpond_wal::{ErrorKind, Log, LogOptions, OnCorruption, scan};
 
 #[test]

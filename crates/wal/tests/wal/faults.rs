@@ -6,7 +6,7 @@ use std::sync::{Arc, Barrier};
 use std::time::Duration;
 
 use crate::common::{DIRECTORY, flip, open, open_error, open_on, payload, payloads, segment_path, small, ten_frames};
-use millpond_wal::fs::fault::{Call, EIO, ENOSPC, Effect, FaultFileSystem, Keep};
+use millpond_faulty_disk::{Call, EIO, ENOSPC, Effect, FaultFileSystem, Keep};
 use millpond_wal::{ErrorKind, Log, LogOptions, Position};
 
 const WAIT: Duration = Duration::from_secs(30);

@@ -5,9 +5,9 @@
 use std::path::Path;
 
 use crate::common::{DIRECTORY, Seen, open, segment_path};
+use millpond_faulty_disk::FaultFileSystem;
 use millpond_wal::Position;
 use millpond_wal::fs::FileSystem;
-use millpond_wal::fs::fault::FaultFileSystem;
 
 /// The CRC-32 of zlib and PNG, bit by bit.
 fn crc32(bytes: &[u8]) -> u32 {

@@ -5,8 +5,8 @@ use std::sync::{Arc, Barrier};
 use std::time::Duration;
 
 use crate::common::{DIRECTORY, open, open_on, payload, payloads, small};
+use millpond_faulty_disk::{Call, FaultFileSystem};
 use millpond_wal::fs::DiskFileSystem;
-use millpond_wal::fs::fault::{Call, FaultFileSystem};
 use millpond_wal::{ErrorKind, Log, LogOptions, Position};
 
 const WAIT: Duration = Duration::from_secs(30);

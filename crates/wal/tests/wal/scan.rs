@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
 use crate::common::{DIRECTORY, Seen, open, open_on, payload, segment_path, small};
-use millpond_wal::fs::fault::{Call, FaultFileSystem};
+use millpond_faulty_disk::{Call, FaultFileSystem};
 use millpond_wal::fs::{Access, DiskFileSystem, FileHandle, FileSystem};
 use millpond_wal::{ErrorKind, LogOptions, Position, ScanReport, scan};
 

@@ -12,8 +12,8 @@ use serde::{Deserialize, Serialize};
 use crate::check;
 use crate::check::{watched, within};
 use crate::fields::Fields;
-use crate::stream::state::time_rows::{self, keys};
-use crate::stream::window::rows;
+use crate::operators::state::time_rows::{self, keys};
+use crate::operators::windows::rows;
 
 /// A state with every kind of value that serde supports.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]

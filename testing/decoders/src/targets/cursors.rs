@@ -1,9 +1,9 @@
 //! Cursors in the format for all sinks and in that of the file sink, and the engine's status file.
 
 use crate::check::{comes_back, sealed, stable};
-use crate::engine::stored::status_file::Noted;
 use crate::fields::Fields;
 use crate::file_sink::cursor_file::Committed;
+use crate::storage::status_file::Noted;
 use millpond_connector::sink::Cursor;
 
 pub(super) fn run(input: &[u8]) {

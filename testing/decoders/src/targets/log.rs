@@ -3,8 +3,8 @@
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
+use millpond_faulty_disk::FaultFileSystem;
 use millpond_wal::fs::FileSystem;
-use millpond_wal::fs::fault::FaultFileSystem;
 use millpond_wal::{Frame, Log, LogOptions, OnCorruption, Position, scan};
 
 use crate::check;

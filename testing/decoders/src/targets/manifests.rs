@@ -3,9 +3,9 @@
 use millpond_state::{Manifest as StateManifest, OperatorRecord, Schema, SnapshotFile, decode_table, encode_table};
 
 use crate::check::{comes_back, sealed, stable, watched};
-use crate::engine::base::manifest::{Additions, Manifest, PARSER, SinkState, SourceState};
 use crate::fields::Fields;
-use crate::stream::Fingerprint;
+use crate::graph::fingerprint::Fingerprint;
+use crate::protocol::manifest::{Additions, Manifest, PARSER, SinkState, SourceState};
 
 pub(super) fn state(input: &[u8]) {
     let Some((&which, bytes)) = input.split_first() else { return };

@@ -7,8 +7,8 @@ use serde::de::DeserializeOwned;
 
 use crate::check;
 use crate::check::{stable, within};
+use crate::compute::rdd::save::chunks::{ObjectWriter, Put, read_header, read_values};
 use crate::fields::Fields;
-use crate::rdd::save::chunks::{ObjectWriter, Put, read_header, read_values};
 use millpond_connector::Result;
 
 impl Put for Vec<u8> {

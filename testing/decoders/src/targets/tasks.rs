@@ -3,9 +3,9 @@
 use millpond_connector::Datum;
 
 use crate::check::{stable, watched};
-use crate::engine::legacy::answers::Pieces;
-use crate::engine::stored::record::{TaskHistory, TaskRecord};
-use crate::stream::delivery::label::Labelled;
+use crate::operators::shuffle::label::Labelled;
+use crate::storage::legacy::answers::Pieces;
+use crate::storage::record::{TaskHistory, TaskRecord};
 
 pub(super) fn run(input: &[u8]) {
     let Some((&which, bytes)) = input.split_first() else { return };

@@ -5,7 +5,7 @@ use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
 use millpond::ContextState;
-use millpond_wal::fs::fault::FaultFileSystem;
+use millpond_faulty_disk::FaultFileSystem;
 
 use super::log::Acknowledged;
 use super::world::World;

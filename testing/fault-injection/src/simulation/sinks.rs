@@ -2,7 +2,7 @@
 
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
-use millpond::sink::{Cursor, Guarantee, Records, Sink, SinkStart, SourcePositions};
+use millpond::sink::{Cursor, Guarantee, Records, Sink, SinkCapabilities, SinkStart, SourcePositions};
 use millpond::{BatchTime, Error, ErrorKind, Result};
 use millpond_testkit::{CollectingSink, Collection};
 
@@ -174,42 +174,51 @@ impl Sink for Boxed {
     fn guarantee(&self) -> Guarantee {
         self.sink.guarantee()
     }
+
     fn describe(&self) -> String {
         self.sink.describe()
     }
+
     fn idle_until(&self) -> Option<BatchTime> {
         self.may_be_left_out.then_some(BatchTime::NEVER)
     }
-    fn transaction(&self) -> Option<u64> {
-        self.sink.transaction()
+
+    fn capabilities(&self) -> SinkCapabilities {
+        self.sink.capabilities()
     }
-    fn takes_several_batches(&self) -> bool {
-        self.sink.takes_several_batches()
-    }
+
     fn read_cursor(&mut self, start: &SinkStart) -> Result<Option<Cursor>> {
         self.sink.read_cursor(start)
     }
+
     fn fence(&mut self, start: &SinkStart) -> Result<Option<Cursor>> {
         self.sink.fence(start)
     }
+
     fn remember(&self) -> Vec<u8> {
         self.sink.remember()
     }
+
     fn begin(&mut self, batch: BatchTime, positions: &[SourcePositions]) -> Result<()> {
         self.sink.begin(batch, positions)
     }
+
     fn write(&mut self, batch: BatchTime, records: Records) -> Result<()> {
         self.sink.write(batch, records)
     }
+
     fn prepare(&mut self, cursor: &Cursor) -> Result<()> {
         self.sink.prepare(cursor)
     }
+
     fn commit(&mut self) -> Result<()> {
         self.sink.commit()
     }
+
     fn abort(&mut self) -> Result<()> {
         self.sink.abort()
     }
+
     fn close(&mut self) {
         self.sink.close();
     }

@@ -5,7 +5,7 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use millpond::source::{
-    BlockId, PartitionPosition, Plan, PlanRequest, Replay, Source, SourceOutput, SourcePartition, SourceStart,
+    Backlog, BlockId, PartitionPosition, Plan, PlanRequest, Replay, Source, SourceOutput, SourcePartition, SourceStart,
 };
 use millpond::{BatchTime, Result};
 use millpond_connector::bytes::{Reader, Writer};
@@ -121,11 +121,15 @@ impl Source for InputSource {
 
     fn release(&mut self, _: BatchTime) {}
 
-    fn has_pending(&self) -> bool {
+    fn backlog(&self) -> Backlog {
         let unreadable = self.input.unreadable.load(Ordering::Relaxed);
         let input = self.input.lock();
         let mut partitions = (1..).zip(input.iter().zip(&self.next));
-        partitions.any(|(number, (partition, next))| number != unreadable && partition.len() as u64 > *next)
+        Backlog {
+            has_pending: partitions
+                .any(|(number, (partition, next))| number != unreadable && partition.len() as u64 > *next),
+            ..Backlog::default()
+        }
     }
 }
 
@@ -281,7 +285,7 @@ impl Source for PushedSource {
 
     fn release(&mut self, _: BatchTime) {}
 
-    fn has_pending(&self) -> bool {
-        !self.unplanned().is_empty()
+    fn backlog(&self) -> Backlog {
+        Backlog { has_pending: !self.unplanned().is_empty(), ..Backlog::default() }
     }
 }

@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use millpond::{ContextState, ErrorKind, Running};
 use millpond_engine::simulation;
-use millpond_wal::fs::fault::{Call, EIO, ENOSPC, Effect, FaultFileSystem, Keep};
+use millpond_faulty_disk::{Call, EIO, ENOSPC, Effect, FaultFileSystem, Keep};
 use tempfile::TempDir;
 
 use super::changes::Awaited;

@@ -117,10 +117,10 @@ fn while_the_store_is_away_batches_are_empty_and_the_error_is_reported() {
     store.opens.lock().unwrap().extend([None, Some(Fault::Unavailable)]);
     assert_eq!(batch(&mut source, 3000), ["one"]);
     assert_eq!(errors.try_recv().unwrap(), "cannot read s3://shop/b: the store is away");
-    assert!(source.has_pending());
+    assert!(source.backlog().has_pending);
     // The next read waits for a listing, because it would hold up its plan.
     store.lists.lock().unwrap().push_back(Some(Fault::Unavailable));
-    assert_eq!((batch(&mut source, 4000).len(), source.has_pending()), (0, true));
+    assert_eq!((batch(&mut source, 4000).len(), source.backlog().has_pending), (0, true));
     assert_eq!(errors.try_recv().unwrap(), "cannot list s3://shop: the store is away");
     assert_eq!(batch(&mut source, 5000), ["two"]);
     assert_eq!(errors.try_recv().ok(), None);

@@ -19,8 +19,9 @@ use super::running::Running;
 use crate::error::{BoxError, Error, ErrorKind, Result};
 use crate::source::SeekTo;
 use crate::source::{
-    DataLoss, Decode, DecodeWith, Division, FedRecord, Json, NextTime, OnMalformed, PartitionPosition, Plan,
-    PlanRequest, Raw, RecordRef, Replay, Source, SourcePartition, SourceStart, SourceStatus, Utf8,
+    Admin, Backlog, Capabilities, DataLoss, Decode, DecodeWith, Division, FedRecord, Json, NextTime, OnMalformed,
+    Pacing, PartitionPosition, Plan, PlanRequest, Raw, RecordRef, Replay, Source, SourcePartition, SourceStart,
+    SourceStatus, Utf8,
 };
 use crate::time::BatchTime;
 
@@ -246,8 +247,8 @@ impl<L: PartitionedLog, D: Decode> Source for PartitionedSource<L, D> {
         Replay::ByPosition
     }
 
-    fn division(&self) -> Division {
-        Division::Partitions
+    fn capabilities(&self) -> Capabilities {
+        Capabilities { division: Division::Partitions, ..Capabilities::default() }
     }
 
     fn divide(&mut self, task: &crate::task::Task) -> Result<()> {
@@ -257,15 +258,6 @@ impl<L: PartitionedLog, D: Decode> Source for PartitionedSource<L, D> {
 
     fn reads(&self, partition: &str) -> Result<bool> {
         Ok(self.options.share.as_ref().is_none_or(|task| task.has_name(partition)))
-    }
-
-    fn seek(&self, _: &[u8], to: SeekTo) -> Result<Vec<u8>> {
-        match to {
-            SeekTo::Offset(_) => Ok(super::position::encode(to.number()?, super::position::End::NotReached)),
-            SeekTo::TimeMs(_) => {
-                Err(crate::Error::configuration("this source finds no record by its time, so name an offset"))
-            }
-        }
     }
 
     /// May be called again after a failure. Received records are dropped and read again.
@@ -289,15 +281,6 @@ impl<L: PartitionedLog, D: Decode> Source for PartitionedSource<L, D> {
         running.planned.keep(request.time, &plan);
         running.batches.keep(request.time, taken);
         Ok(plan)
-    }
-
-    /// With a record limit per batch, missed batches share the backlog. Without one, the newest batch takes all of it.
-    fn pending_since(&mut self, request: &PlanRequest) -> Result<Option<BatchTime>> {
-        let limits = self.options.limits.of_batch(request);
-        let running = self.running.as_mut().ok_or_else(not_started)?;
-        let has_limit = limits.most.or(limits.total).is_some();
-        Ok((has_limit && running.shared.has_backlog(&limits, &running.budget, &mut running.patience))
-            .then(BatchTime::default))
     }
 
     fn read(&mut self, plan: &Plan) -> Result<Vec<Arc<dyn SourcePartition<D::Item>>>> {
@@ -331,38 +314,19 @@ impl<L: PartitionedLog, D: Decode> Source for PartitionedSource<L, D> {
         Ok(())
     }
 
-    fn survey_partitions(&mut self) -> bool {
-        self.options.surveys = true;
-        true
-    }
-
-    fn is_loaded(&mut self) -> bool {
-        self.running.as_mut().is_some_and(|running| running.load.is_complete(&running.shared))
-    }
-
-    fn reload(&mut self) -> bool {
-        self.running.as_mut().map(|running| running.load.reset()).is_some()
-    }
-
-    fn next_time(&self) -> Option<NextTime> {
-        self.running.as_ref()?.shared.queues().next_time(|_| true)
-    }
-
     fn is_idle(&mut self, _: &PlanRequest, waker: &Waker) -> Result<bool> {
         Ok(self.running.as_ref().is_some_and(|running| running.shared.is_idle(waker)))
     }
 
-    fn can_hurry(&self) -> bool {
-        self.options.limits.are_open()
-    }
-
-    fn is_behind(&self) -> bool {
-        self.running.as_ref().is_some_and(|running| running.shared.queues().are_behind(&self.options.limits))
-    }
-
-    fn is_fetching(&self, request: &PlanRequest) -> bool {
-        let limits = self.options.limits.of_batch(request);
-        self.running.as_ref().is_some_and(|running| running.shared.is_fetching(&limits))
+    fn backlog(&self) -> Backlog {
+        Backlog {
+            can_hurry: self.options.limits.are_open(),
+            is_behind: self
+                .running
+                .as_ref()
+                .is_some_and(|running| running.shared.queues().are_behind(&self.options.limits)),
+            ..Backlog::default()
+        }
     }
 
     fn status(&self) -> SourceStatus {
@@ -384,6 +348,58 @@ impl<L: PartitionedLog, D: Decode> Source for PartitionedSource<L, D> {
             decoder: Arc::clone(&self.decoder),
             on_malformed: self.options.on_malformed,
         }))
+    }
+
+    fn pacing(&mut self) -> &mut dyn Pacing {
+        self
+    }
+
+    fn admin(&mut self) -> &mut dyn Admin {
+        self
+    }
+}
+
+impl<L: PartitionedLog, D: Decode> Pacing for PartitionedSource<L, D> {
+    /// With a record limit per batch, missed batches share the backlog. Without one, the newest batch takes all of it.
+    fn pending_since(&mut self, request: &PlanRequest) -> Result<Option<BatchTime>> {
+        let limits = self.options.limits.of_batch(request);
+        let running = self.running.as_mut().ok_or_else(not_started)?;
+        let has_limit = limits.most.or(limits.total).is_some();
+        Ok((has_limit && running.shared.has_backlog(&limits, &running.budget, &mut running.patience))
+            .then(BatchTime::default))
+    }
+
+    fn survey_partitions(&mut self) -> bool {
+        self.options.surveys = true;
+        true
+    }
+
+    fn is_loaded(&mut self) -> bool {
+        self.running.as_mut().is_some_and(|running| running.load.is_complete(&running.shared))
+    }
+
+    fn reload(&mut self) -> bool {
+        self.running.as_mut().map(|running| running.load.reset()).is_some()
+    }
+
+    fn next_time(&self) -> Option<NextTime> {
+        self.running.as_ref()?.shared.queues().next_time(|_| true)
+    }
+
+    fn is_fetching(&self, request: &PlanRequest) -> bool {
+        let limits = self.options.limits.of_batch(request);
+        self.running.as_ref().is_some_and(|running| running.shared.is_fetching(&limits))
+    }
+}
+
+impl<L: PartitionedLog, D: Decode> Admin for PartitionedSource<L, D> {
+    fn seek(&self, _: &[u8], to: SeekTo) -> Result<Vec<u8>> {
+        match to {
+            SeekTo::Offset(_) => Ok(super::position::encode(to.number()?, super::position::End::NotReached)),
+            SeekTo::TimeMs(_) => {
+                Err(crate::Error::configuration("this source finds no record by its time, so name an offset"))
+            }
+        }
     }
 }
 

@@ -10,6 +10,7 @@ use super::{PartitionedLog, PartitionedSource};
 use crate::clock::SystemClock;
 use crate::error::{Error, ErrorKind, Result};
 use crate::log::{BlockLog, Budget, MemoryBatchLog};
+use crate::source::pacing::Pacing;
 use crate::source::{
     DataLoss, MalformedRecord, NextTime, OwnedRecord, PartitionPosition, Plan, PlanRequest, Source, SourceEvent,
     SourceEvents, SourceOutput, SourceStart, Utf8,

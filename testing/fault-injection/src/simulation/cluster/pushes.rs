@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::sync::{Arc, Mutex, OnceLock};
 use std::time::Duration;
 
-use millpond::source::{Plan, PlanRequest, Replay, Source, SourcePartition, SourceStart};
+use millpond::source::{Backlog, Plan, PlanRequest, Replay, Source, SourcePartition, SourceStart};
 use millpond::{BatchTime, Result};
 use millpond_connector::cluster::Shuffled;
 use millpond_connector::log::BlockLog;
@@ -100,8 +100,8 @@ impl Source for Pushes {
 
     fn release(&mut self, _: BatchTime) {}
 
-    fn has_pending(&self) -> bool {
-        !lock(&self.unplanned).is_empty()
+    fn backlog(&self) -> Backlog {
+        Backlog { has_pending: !lock(&self.unplanned).is_empty(), ..Backlog::default() }
     }
 
     fn stop_receiving(&mut self, _: Duration) -> Result<()> {

@@ -2,7 +2,7 @@
 
 use std::sync::{Arc, MutexGuard};
 
-use millpond::sink::{Cursor, Guarantee, Records, Sink, SinkStart, SourcePositions};
+use millpond::sink::{Cursor, Guarantee, Records, Sink, SinkCapabilities, SinkStart, SourcePositions};
 use millpond::{BatchTime, Error, ErrorKind, Result};
 use millpond_connector::cluster::{Shuffled, Task, task_of_shard};
 
@@ -90,12 +90,8 @@ impl Sink for TopicSink {
         Ok(())
     }
 
-    fn transaction(&self) -> Option<u64> {
-        Some(0)
-    }
-
-    fn takes_several_batches(&self) -> bool {
-        true
+    fn capabilities(&self) -> SinkCapabilities {
+        SinkCapabilities { transaction: Some(0), takes_several_batches: true, ..SinkCapabilities::default() }
     }
 
     fn write(&mut self, _: BatchTime, records: Records) -> Result<()> {

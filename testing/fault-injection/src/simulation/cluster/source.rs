@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use millpond::source::{
-    PartitionPosition, Plan, PlanRequest, Replay, Source, SourceOutput, SourcePartition, SourceStart,
+    Backlog, PartitionPosition, Plan, PlanRequest, Replay, Source, SourceOutput, SourcePartition, SourceStart,
 };
 use millpond::{BatchTime, Error, ErrorKind, Result};
 use millpond_connector::bytes::{Reader, Writer};
@@ -99,8 +99,8 @@ impl Source for TopicSource {
 
     fn release(&mut self, _: BatchTime) {}
 
-    fn has_pending(&self) -> bool {
-        false
+    fn backlog(&self) -> Backlog {
+        Backlog { has_pending: false, ..Backlog::default() }
     }
 }
 

@@ -1,0 +1,109 @@
+//! Reads the entries of a collection.
+
+use std::borrow::Borrow;
+
+use millpond_connector::error::{Error, Result};
+use millpond_state::KeyBytes;
+use serde::Serialize;
+
+use super::asked::Read;
+use super::future::Step;
+use super::{Get, GetMany, LiveState, find_operator};
+use crate::compute::rdd::Key;
+use crate::operators::collections::{Collection, CollectionSize, Reader};
+use crate::operators::state::Readable;
+
+impl<K: Key> LiveState<K, CollectionSize> {
+    /// Calls a function with the collection of a key, and returns its result once that state is committed. The function runs between
+    /// two batches, even if the operator is served, so the next one waits for it. Its changes are undone.
+    ///
+    /// # Errors
+    ///
+    /// Those of [`get`](Self::get), a panic of the function, and another type of collection.
+    ///
+    /// ```
+    /// # use millpond::{collections::*, state::LiveState};
+    /// # fn f(carts: LiveState<String, CollectionSize>) -> millpond::Result<Option<u32>> {
+    /// carts.read("ann", |cart: &mut Map<String, u32>| cart.get("tea").copied())
+    /// # }
+    /// ```
+    pub fn read<Q: Serialize + ?Sized, C: Collection, R: Send + 'static>(
+        &self,
+        key: &Q,
+        f: impl Fn(&mut C) -> R + Send + 'static,
+    ) -> Result<R>
+    where
+        K: Borrow<Q>,
+    {
+        Ok(self.ask(self.calling(key, f)?)?.content.pop().flatten().expect("the function has a result"))
+    }
+
+    /// Like [`read`](Self::read), without blocking the thread.
+    ///
+    /// # Errors
+    ///
+    /// Those of [`get`](Self::get), a panic of the function, and another type of collection.
+    ///
+    /// ```
+    /// # use millpond::{collections::*, state::LiveState};
+    /// # async fn f(carts: LiveState<String, CollectionSize>) -> millpond::Result<Option<u32>> {
+    /// carts.read_async("ann", |cart: &mut Map<String, u32>| cart.get("tea").copied()).await
+    /// # }
+    /// ```
+    pub async fn read_async<Q: Serialize + ?Sized, C: Collection, R: Send + 'static>(
+        &self,
+        key: &Q,
+        f: impl Fn(&mut C) -> R + Send + 'static,
+    ) -> Result<R>
+    where
+        K: Borrow<Q>,
+    {
+        let step = Step::Waiting(self.send(self.calling(key, f)?)?);
+        Ok(Get(GetMany { step, seen: self.seen.clone() }).await?.expect("the function has a result"))
+    }
+
+    fn calling<Q: Serialize + ?Sized, C: Collection, R: Send + 'static>(
+        &self,
+        key: &Q,
+        f: impl Fn(&mut C) -> R + Send + 'static,
+    ) -> Result<Read<R>> {
+        self.check_caller()?;
+        let (readable, _) = find_operator::<K, CollectionSize>(&self.operator, &self.links.readable)?;
+        let (reader, key) = (Reader::of(readable)?, self.encode(key)?);
+        Ok(Read {
+            between_batches: Box::new(move || Ok(reader.read(&key, &f)?.map(|result| vec![Some(result)]))),
+            served: None,
+        })
+    }
+}
+
+impl LiveState<(), Vec<u8>> {
+    /// Returns the committed entries of a key for another process, encoded, and the text of their shape.
+    pub(crate) fn entries(
+        &self,
+        of: &Readable,
+        key: KeyBytes,
+        limit_bytes: usize,
+    ) -> Result<(&'static str, Vec<Option<Vec<u8>>>)> {
+        let name = of.name.clone();
+        let tables =
+            of.collection().ok_or_else(|| Error::configuration(format!("operator `{name}` keeps no collections")))?;
+        let too_large = move || {
+            Error::configuration(format!(
+                "the collection of this key in `{name}` has more than {} MiB. Read it in the process that owner_of names",
+                limit_bytes >> 20
+            ))
+        };
+        let shape = tables.shape();
+        let between_batches = Box::new(move || {
+            let (mut entries, mut bytes) = (Vec::new(), 0);
+            let read = tables.entries(&key, &mut |entry| {
+                bytes += entry.len() + size_of_val(&entry);
+                entries.push(Some(entry));
+                if bytes <= limit_bytes { Ok(()) } else { Err(too_large()) }
+            });
+            Ok(read?.map(|()| entries))
+        });
+        Ok((shape, self.ask(Read { between_batches, served: None })?.content))
+    }
+}

@@ -1,0 +1,17 @@
+//! Keeps the bounds of batches across shuffles (docs/decisions/clusters.md, "A batch arrives whole").
+//!
+//! - `label`: the task and the batch of a shuffled record
+//! - `links`: which shuffles wait for all tasks, and which have rounds
+//! - `ledger`: which batches are complete
+//! - `receive`, `send`: the two ends of the shuffles in a batch
+//! - `streams`: what operators declare
+//!
+//! A *round* is what all tasks have sent for one batch time. Operators without state compute each round as a batch of its own.
+
+pub(crate) mod inbox;
+pub(crate) mod label;
+pub(crate) mod ledger;
+pub(crate) mod operator;
+pub(crate) mod receive;
+mod send;
+mod streams;

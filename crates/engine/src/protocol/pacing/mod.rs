@@ -1,0 +1,5 @@
+//! TODO
+
+pub(crate) mod capacity;
+pub(crate) mod ramp;
+pub mod rate;

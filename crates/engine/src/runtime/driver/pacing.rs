@@ -1,0 +1,149 @@
+//! Tells the machine when there is no input, and when there is more than the batches have taken.
+
+use std::sync::Arc;
+use std::task::{Wake, Waker};
+use std::time::{Duration, Instant};
+
+use super::{Driver, Flow};
+use crate::graph::pacing::Cadence;
+use crate::protocol::machine::{Event, StopPace};
+use crate::runtime::pacing::alarm::Alarm;
+use crate::storage::plans;
+use crate::threads::actor::Runtime;
+use millpond_connector::error::Result;
+use millpond_connector::log::{BatchLog, BatchPlan};
+use millpond_connector::time::BatchTime;
+
+/// Minimum time between the batches of a backlog, unless the interval is shorter.
+const BACKLOG_GAP: Duration = Duration::from_millis(100);
+/// The end of a shorter silence is not logged.
+const NOTABLE_SILENCE: Duration = Duration::from_millis(100);
+
+#[derive(Default)]
+pub(super) struct Rhythm {
+    pub(super) may_sleep: bool,
+    may_hurry: bool,
+    has_schedules: bool,
+    /// When an operator needs its next batch; 0 if that is unknown.
+    pub(super) due_ms: u64,
+    /// When to look for a backlog.
+    look_at: Option<Instant>,
+    /// A shared commit shows Kafka the offsets of its first batch, so another commit must follow.
+    pub(super) owes_offsets: bool,
+}
+
+impl Rhythm {
+    pub(super) fn of(cadence: &Cadence) -> Self {
+        Rhythm {
+            may_sleep: !cadence.sees_empty,
+            may_hurry: !cadence.is_regular,
+            has_schedules: !cadence.schedules.is_empty(),
+            ..Rhythm::default()
+        }
+    }
+
+    pub(super) fn planned(&mut self, plan: &BatchPlan, now: Instant) {
+        (self.look_at, self.owes_offsets) = (Some(now + BACKLOG_GAP), false);
+        if self.has_schedules && plan.records() > 0 {
+            self.due_ms = 0;
+        }
+    }
+}
+
+/// The waker of a source that logs its records. After a crash they would go to the first batch without a plan, which is too early.
+struct Silence {
+    alarm: Arc<Alarm>,
+    log: Arc<dyn BatchLog>,
+    runtime: Runtime,
+    planned: BatchTime,
+    /// One moment on both clocks.
+    since: (Instant, BatchTime),
+}
+
+impl Wake for Silence {
+    fn wake(self: Arc<Self>) {
+        self.alarm.ring();
+        let now = self.since.1 + (self.runtime.now() - self.since.0);
+        if now >= self.planned + NOTABLE_SILENCE {
+            // The block that follows meets the same error.
+            self.log.submit(plans::woken(now), Box::new(drop));
+        }
+    }
+}
+
+impl Driver {
+    pub(super) fn quiet_until_ms(&self) -> u64 {
+        let of_sinks =
+            self.outputs.committer.idle_until().filter(|_| self.rhythm.may_sleep && !self.rhythm.owes_offsets);
+        of_sinks.map_or(0, |time| time.as_ms().min(self.rhythm.due_ms))
+    }
+
+    /// Notes a commit up to `batch`, before the machine does.
+    pub(super) fn note_offsets(&mut self, batch: BatchTime) {
+        let mut later = self.journal.plans.after(self.machine.committed).skip(1).flat_map(|plan| &plan.sources);
+        self.rhythm.owes_offsets = self.rhythm.may_sleep
+            && batch == self.machine.planned
+            && later.any(|of| of.plan.records > 0 && self.journal.fingerprint.kind_of(&of.source) == Some("kafka"));
+    }
+
+    /// Notes when the operators are due. A replay does not count, because they resume their calls only after it.
+    pub(super) fn note_due(&mut self, batch: BatchTime, due_ms: u64) {
+        let is_live = batch > self.fixed_until() && batch >= self.journal.plans.answered();
+        let may_change = self.rhythm.has_schedules && self.machine.waiting_records() > 0;
+        self.rhythm.due_ms = if is_live && !may_change { due_ms } else { 0 };
+    }
+
+    /// Returns whether the batches up to this one can be left out. If so, the alarm rings when another one is needed.
+    pub(super) fn is_idle(&mut self, until: BatchTime) -> Result<bool> {
+        let is_needed = !self.machine.may_sleep(until)
+            || !self.mailbox.alarm.set()
+            || self.barriers.wait_beyond(self.machine.planned)
+            || self.contacts.open_calls().any(|calls| calls.answered > 0 || calls.needs_batch)
+            || self.on_call.has_orders()
+            || self.inputs.catch_up.is_running()
+            || self.replay.holds_upkeep();
+        if is_needed {
+            return Ok(false);
+        }
+        let (alarm, log, runtime) = (self.mailbox.alarm.clone(), self.journal.log.clone(), self.clock.runtime.clone());
+        let since = (self.clock.now(), BatchTime::from_ms(self.clock.now_ms()));
+        let silence = Silence { alarm: alarm.clone(), log, runtime, planned: self.machine.planned, since };
+        self.inputs.are_idle(until, &Waker::from(Arc::new(silence)), &Waker::from(alarm))
+    }
+
+    /// Returns whether the program and its sinks take batches between two multiples of the interval.
+    pub(super) fn may_plan_between(&self) -> bool {
+        self.rhythm.may_hurry && self.outputs.committer.idle_until().is_some()
+    }
+
+    /// Returns whether the newest plan is computed, and old enough for a further one that the clock has not asked for.
+    pub(super) fn has_rested(&self) -> bool {
+        self.machine.computed == self.machine.planned && self.rhythm.look_at.is_none_or(|at| at <= self.clock.now())
+    }
+
+    /// Returns when [`hurry`](Self::hurry) has something to do.
+    pub(super) fn backlog_due(&self, now: Instant) -> Option<Instant> {
+        let looks =
+            self.machine.has_room() && !self.machine.is_held && self.inputs.may_be_behind() && self.may_plan_between();
+        looks.then(|| self.rhythm.look_at.unwrap_or(now))
+    }
+
+    /// Keeps a stop from running ahead of the clock with the batches that only the engine's limits make necessary.
+    pub(super) fn stop_pace(&self) -> StopPace {
+        let is_limited = || self.inputs.limit_a_stop() || self.contacts.open_calls().any(|calls| calls.needs_batch);
+        match self.clock.is_stopping() && !self.clock.is_manual && is_limited() {
+            true if self.may_plan_between() => StopPace::Between,
+            true if self.contacts.goes_by_arrival => StopPace::WithClock,
+            _ => StopPace::Ahead,
+        }
+    }
+
+    pub(super) fn hurry(&mut self) -> Flow {
+        let now = self.clock.now();
+        if self.backlog_due(now).is_none_or(|due| now < due) {
+            return Flow::Continue(());
+        }
+        self.rhythm.look_at = Some(now + BACKLOG_GAP);
+        if self.inputs.are_behind() { self.handle(Event::Backlog(self.clock.now_ms())) } else { Flow::Continue(()) }
+    }
+}

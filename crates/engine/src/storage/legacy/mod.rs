@@ -1,0 +1,4 @@
+//! TODO
+
+pub(crate) mod answers;
+pub(crate) mod task_record;
