@@ -1,4 +1,4 @@
-//! What a service pays outside of full load: requests, silence, a start and a backlog. `make bench-service` runs it.
+//! What a service pays outside of full load: requests, silence, a start and a backlog. `make bench ONLY=service` runs it.
 
 mod backlog;
 mod requests;

@@ -1,4 +1,4 @@
-//! The rows of SQL in `make bench-wide`. `make bench-views ARGS=wide` runs them alone.
+//! The rows of SQL in `make bench ONLY=wide`. `make bench-views ARGS=wide` runs them alone.
 
 use millpond::event::Watermarks;
 use millpond::prelude::*;

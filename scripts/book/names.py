@@ -17,14 +17,16 @@ INTERNAL = ("decisions", "design.md", "formats", "testing.md", "cases.md", "upgr
 
 
 def sources(tree: Path, pattern: str) -> Iterator[str]:
-    paths = (path for path in tree.glob(pattern) if "target" not in path.relative_to(tree).parts)
+    """`PRODUCT` in the pattern stands for each folder of the product."""
+    patterns = {pattern.replace("PRODUCT", folder) for folder in ("crates", "connectors", "addons", "testing")}
+    paths = (path for each in patterns for path in tree.glob(each) if "target" not in path.relative_to(tree).parts)
     return (path.read_text() for path in paths)
 
 
 def defined(tree: Path) -> set[str]:
     """Returns the public items of Rust, the definitions and parameters of Python, and the metrics, each after its kind."""
     names = set()
-    for text in sources(tree, "crates/*/src/**/*.rs"):
+    for text in sources(tree, "PRODUCT/*/src/**/*.rs"):
         methods = [name for trait in RUST_TRAIT.findall(text) for name in re.findall(r"^    fn (\w+)", trait, re.MULTILINE)]
         names |= {f"rust {name}" for name in RUST_ITEM.findall(text) + methods}
         names |= {f"metric {name}" for name in re.findall(r'"(millpond_\w+)"', text)}
@@ -43,7 +45,7 @@ def shown(tree: Path) -> set[str]:
     code = [
         part for page in (tree / "README.md", *pages) for part in re.findall(r"```.*?```|`[^`\n]+`", page.read_text(), re.DOTALL)
     ]
-    for pattern in "examples/**/*.rs", "examples/**/*.py", "crates/*/examples/**/*.rs", "crates/*/examples/**/*.py":
+    for pattern in "examples/**/*.rs", "examples/**/*.py", "PRODUCT/*/examples/**/*.rs", "PRODUCT/*/examples/**/*.py":
         code += (re.sub(r"(//|# ).*", "", text) for text in sources(tree, pattern))
     words = set(re.findall(r"\w+", "\n".join(code)))
     return {name for name in defined(tree) if name.split()[1] in words}

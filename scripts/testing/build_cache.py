@@ -40,13 +40,10 @@ def link_or_copy(source: str, target: str) -> None:
 
 def copy(source: Path, target: Path, packages: set[str]) -> None:
     """Replaces `target` by what `source` has built of these packages. It appears complete or not at all."""
-    units = (unit.name.rpartition("-") for unit in source.glob(".fingerprint/*"))
-    hashes = {suffix for package, _, suffix in units if package in packages}
 
     def others(directory: str, names: list[str]) -> list[str]:
-        if Path(directory) == source:
-            return [name for name in names if name not in (".fingerprint", "build", "deps")]
-        return [name for name in names if Path(directory).parent == source and Path(name).stem.rpartition("-")[2] not in hashes]
+        kept = {source: {"build"}, source / "build": packages}.get(Path(directory))
+        return [name for name in names if kept is not None and name not in kept]
 
     partial = target.with_suffix(".partial")
     shutil.rmtree(partial, ignore_errors=True)

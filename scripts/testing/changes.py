@@ -1,4 +1,4 @@
-"""`make changed`: finds the jobs that depend on some files. A file that belongs to nothing known selects all of them."""
+"""`make test SINCE=main`: finds the jobs that depend on some files. A file that belongs to nothing known selects all of them."""
 
 import re
 import subprocess
@@ -7,7 +7,7 @@ from fnmatch import fnmatch
 from functools import cache
 from pathlib import Path
 
-from packages import OUTSIDE, ROOT, START_PROGRAMS, Package, members
+from packages import LATE, ROOT, START_PROGRAMS, Package, members
 
 EVERYTHING = ""
 PAGES = ("tests/programs", "workspace/doc")
@@ -37,7 +37,7 @@ def changed_files(since: str, root: Path = ROOT) -> list[str]:
 @cache
 def packages() -> dict[Package, set[str]]:
     """Returns each package with all its jobs."""
-    outside = {package: {f"{Path(path).name}/"} for path in (*OUTSIDE, "addons/python") for package in members(path)}
+    outside = {package: {f"{Path(path).name}/"} for path in (*LATE, "addons/python") for package in members(path)}
     return {package: {program.name for program in package.programs} for package in members()} | outside
 
 

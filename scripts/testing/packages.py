@@ -8,8 +8,23 @@ from pathlib import Path
 from typing import Any
 
 ROOT = Path(__file__).resolve().parents[2]
-# Packages outside of the workspace, as a user's are. The last ones are built while the tests of SQL run.
-OUTSIDE = ("testing/example-service", "addons/sql", "examples/operators", "examples/nats", "examples/axum")
+# These members of the workspace have builds of their own (scripts/make/common.mk).
+WITH_DATAFUSION = (ROOT / "scripts/make/datafusion.txt").read_text().split()
+
+
+def outside(path: str) -> dict[str, tuple[str, ...]]:
+    return {path: ("--all-features", f"--manifest-path={path}/Cargo.toml")}
+
+
+# The folders that are built while other tests run, in this order, with the options of Cargo. All but SQL are outside of the
+# workspace, as a user's packages are.
+LATE = {
+    **outside("testing/example-service"),
+    "addons/sql": ("--package=millpond-sql", "--package=state-over-postgres"),
+    **outside("examples/operators"),
+    **outside("examples/nats"),
+    **outside("examples/axum"),
+}
 # These jobs start the binaries and examples of the workspace.
 START_PROGRAMS = ("tests/programs", "postgres/capture", "python/pytest")
 
@@ -33,8 +48,8 @@ class Package:
 
 
 def job_name(directory: Path, target: dict[str, Any]) -> str:
-    """The members of a workspace outside have its name, so that its build is selected with them."""
-    owner = next((ROOT / path for path in OUTSIDE if directory.is_relative_to(ROOT / path)), directory)
+    """The packages in a late folder have its name, so that its build is selected with them."""
+    owner = next((ROOT / path for path in LATE if directory.is_relative_to(ROOT / path)), directory)
     return f"{owner.name}/{'lib' if 'lib' in target['kind'] else target['name']}"
 
 
@@ -46,11 +61,14 @@ def program(directory: Path, target: dict[str, Any]) -> Program:
 
 
 @cache
-def members(workspace: str = ".") -> list[Package]:
-    command = ["cargo", "metadata", "--no-deps", "--format-version=1", f"--manifest-path={ROOT / workspace}/Cargo.toml"]
+def members(folder: str = ".") -> list[Package]:
+    """Returns the packages in a folder. Those of the root are the ones that the first build has."""
+    command = ["cargo", "metadata", "--no-deps", "--format-version=1", f"--manifest-path={ROOT / folder}/Cargo.toml"]
     packages = []
     for package in json.loads(subprocess.check_output(command))["packages"]:
         directory, ours = Path(package["manifest_path"]).parent, [other for other in package["dependencies"] if "path" in other]
+        if not directory.is_relative_to(ROOT / folder) or folder == "." and package["name"] in WITH_DATAFUSION:
+            continue
         programs = tuple(program(directory, target) for target in package["targets"] if target["test"])
         needs = frozenset(Path(other["path"]) for other in ours if other["kind"] != "dev")
         packages.append(Package(directory, programs, needs, frozenset(Path(other["path"]) for other in ours)))

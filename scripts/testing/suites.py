@@ -21,13 +21,13 @@ from threading import Event
 
 from changes import EVERYTHING, affected, changed_files
 from jobs import Job, Outcome, run
-from packages import OUTSIDE, ROOT, START_PROGRAMS, job_name, members
+from packages import LATE, ROOT, START_PROGRAMS, WITH_DATAFUSION, job_name, members
 from records import Records
 
 TARGET = Path(os.environ.get("CARGO_TARGET_DIR", ROOT / "target")).resolve()
 LOGS = TARGET / "test-logs"
 TEST_SERVER = str(TARGET / "debug/test_server")
-WORKSPACE = ["--locked", "--workspace", "--all-features"]
+WORKSPACE = ["--locked", "--workspace", "--all-features", *(f"--exclude={name}" for name in WITH_DATAFUSION)]
 CARGO_TEST = ["scripts/cargo", "test", *WORKSPACE]
 BUILD_ONLY = ["--no-run", "--message-format=json-render-diagnostics"]
 # For the compiler, as in the Makefile.
@@ -137,7 +137,7 @@ class Lanes:
 
 def queue(lanes: Lanes, built: str, memory: str) -> None:
     def package(path: str) -> None:
-        name, cargo = Path(path).name, [*CARGO_TEST, f"--manifest-path={path}/Cargo.toml"]
+        name, cargo = Path(path).name, ["scripts/cargo", "test", "--locked", *LATE[path]]
         docs = [Job(f"{name}/doc", [*cargo, "--doc"], ROOT)] if (ROOT / path / "src/lib.rs").exists() else []
         lanes.build(name, [*cargo, *BUILD_ONLY], lambda output: [*programs(output, memory), *docs])
 
@@ -152,7 +152,7 @@ def queue(lanes: Lanes, built: str, memory: str) -> None:
     lanes.test(Job("scripts/pytest", ["scripts/python-tool", "pytest", "-q", "-p", "no:cacheprovider", "scripts/tests"], ROOT))
     for job in sorted(programs(built, memory), key=lambda job: (rank(job), job.name)):
         lanes.test(job)
-    for path in OUTSIDE:
+    for path in LATE:
         package(path)
 
 

@@ -1,4 +1,4 @@
-"""`make changed` selects the jobs that a file can break, in this repository."""
+"""`make test SINCE=main` selects the jobs that a file can break, in this repository."""
 
 import subprocess
 import sys

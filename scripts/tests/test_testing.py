@@ -116,7 +116,7 @@ def test_a_run_without_tests_fails():
 
 @pytest.mark.parametrize("failing", ["fmt", "test", "package", "none"])
 def test_ci_fails_if_any_step_does(tmp_path, failing):
-    (tmp_path / "make").write_text(f'#!/bin/sh\n[ "$1" != {failing} ]\n')
+    (tmp_path / "make").write_text(f'#!/bin/sh\n[ "$1" != {failing} ] && [ "$2" != ONLY={failing} ]\n')
     (tmp_path / "make").chmod(0o755)
     variables = {"PATH": f"{tmp_path}:{os.environ['PATH']}", "CARGO_TARGET_DIR": str(tmp_path)}
     ci = subprocess.run(["bash", SCRIPTS.parent / ".ci/run"], env=variables)
@@ -127,8 +127,8 @@ def test_ci_fails_if_any_step_does(tmp_path, failing):
 
 def test_a_new_clone_gets_the_builds_of_third_parties_and_none_of_ours(tmp_path, monkeypatch):
     monkeypatch.setenv("XDG_CACHE_HOME", str(tmp_path / "cache"))
-    theirs = {".fingerprint/signal-hook-1a/lib", "build/signal-hook-1a/out/code.rs", "deps/libsignal_hook-1a.rlib"}
-    for name in theirs | {".fingerprint/millpond-wal-2b/lib", "deps/libmillpond_wal-2b.rlib", "deps/kill-3c", "millpond"}:
+    theirs = {"build/signal-hook/1a/fingerprint/lib", "build/signal-hook/1a/out/libsignal_hook-1a.rlib"}
+    for name in theirs | {"build/millpond-wal/2b/fingerprint/lib", "build/millpond-wal/3c/out/kill-3c", "millpond"}:
         file = tmp_path / "old/debug" / name
         file.parent.mkdir(parents=True, exist_ok=True)
         file.touch()

@@ -10,7 +10,7 @@ fn number<T: FromStr>(variable: &str) -> Option<T> {
     Some(text.parse().unwrap_or_else(|_| panic!("{variable} must be a number, but is {text:?}")))
 }
 
-/// Returns `usual` times `MILLPOND_DEPTH`, and at least 1. `make quick` and `make test-long` set that variable.
+/// Returns `usual` times `MILLPOND_DEPTH`, and at least 1. `make quick` and `make test DEPTH=10` set that variable.
 pub fn repetitions(usual: u32) -> u32 {
     ((f64::from(usual) * number("MILLPOND_DEPTH").unwrap_or(1.0)).ceil() as u32).max(1)
 }

@@ -5,7 +5,7 @@ mod depth;
 mod process;
 
 pub use depth::{cases, repetitions, seed};
-pub use process::{in_own_process, on_small_disk};
+pub use process::{built, in_own_process, on_small_disk};
 
 /// Returns the count of each place with incidents of this kind, from metrics in the text format of Prometheus.
 pub fn incidents(metrics: &str, kind: &str) -> std::collections::BTreeMap<String, u64> {

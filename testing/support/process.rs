@@ -26,6 +26,13 @@ pub fn on_small_disk(size: &str, test: impl FnOnce(&Path)) {
     });
 }
 
+/// Returns the path of a program that Cargo builds with the tests, such as `examples/word_count`.
+pub fn built(name: &str) -> PathBuf {
+    let test = this_program();
+    let profile = test.ancestors().find(|folder| folder.ends_with("build")).and_then(Path::parent);
+    profile.expect("tests are below the folder `build` of their profile").join(name)
+}
+
 fn this_program() -> PathBuf {
     std::env::current_exe().expect("the path of this program")
 }

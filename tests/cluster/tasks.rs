@@ -20,7 +20,7 @@ fn cl8_shuffled_records_stay_until_no_checkpoint_needs_them() {
     assert!(report.left < report.results, "{report}");
 }
 
-/// `make chaos-cluster` does the same with more faults and for longer.
+/// `make chaos ONLY=cluster` does the same with more faults and for longer.
 #[test]
 fn processes_that_are_killed_paused_and_replaced_lose_and_double_nothing() {
     let seed = Dice::seed_of_now();

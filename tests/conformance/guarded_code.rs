@@ -15,16 +15,27 @@ fn engine() -> Vec<(String, String)> {
             }
         }
     }
-    let crates = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../crates");
+    let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("../..");
     let mut paths = Vec::new();
-    for name in ["values", "connector", "wal", "state", "engine", "local", "kafka"] {
-        collect(&crates.join(name).join("src"), &mut paths);
+    for name in [
+        "crates/values",
+        "crates/connector",
+        "crates/wal",
+        "crates/state",
+        "crates/engine",
+        "connectors/files",
+        "connectors/kafka",
+    ] {
+        collect(&root.join(name).join("src"), &mut paths);
     }
     let source = |path: PathBuf| {
         let text = std::fs::read_to_string(&path).expect("a source");
         let code = text.split("#[cfg(test)]\nmod tests").next().unwrap_or_default();
         let code: Vec<&str> = code.lines().filter(|line| !line.trim_start().starts_with("//")).collect();
-        (path.strip_prefix(&crates).expect("below").display().to_string(), code.join("\n"))
+        (
+            PathBuf::from_iter(path.strip_prefix(&root).expect("below").iter().skip(1)).display().to_string(),
+            code.join("\n"),
+        )
     };
     paths.into_iter().map(source).filter(|(path, _)| !path.contains("tests")).collect()
 }
@@ -45,21 +56,23 @@ fn panics_are_caught_by_the_guard_alone() {
 /// really use the guard is checked by the test above. Fields of a generic type are not checked.
 #[test]
 fn what_is_kept_of_the_program_stands_behind_the_guard() {
-    let kept: [(&str, &[Place]); 14] = [
-        ("engine/src/engine/context/live_state/collection.rs", &[Place::ReadState]),
-        ("engine/src/engine/cluster/state.rs", &[Place::ReadState]),
-        ("engine/src/calls", &[Place::Output]),
-        ("engine/src/rdd", &[Place::Task]),
-        ("engine/src/stream", &[Place::Task, Place::Output, Place::OpenState]),
-        ("local/src", &[Place::Task, Place::FileFilter]),
+    let kept: [(&str, &[Place]); 16] = [
+        ("engine/src/context/live_state/collection.rs", &[Place::ReadState]),
+        ("engine/src/cluster/state.rs", &[Place::ReadState]),
+        ("engine/src/operators/calls", &[Place::Output]),
+        ("engine/src/compute/rdd", &[Place::Task]),
+        ("engine/src/operators", &[Place::Task, Place::Output, Place::OpenState]),
+        ("engine/src/graph/key_types.rs", &[Place::OpenState]),
+        ("files/src", &[Place::Task, Place::FileFilter]),
+        ("connector/src/receiver", &[Place::Task]),
         // The engine's own code, which it passes to sources.
         ("connector/src/source", &[]),
         // Called by `open`, on the program's own thread.
-        ("engine/src/rate", &[]),
+        ("engine/src/protocol/pacing/rate", &[]),
         // Called by the console on the threads of its connections. It answers a panic with 500.
-        ("engine/src/engine/context/builder.rs", &[]),
+        ("engine/src/context/builder.rs", &[]),
         // Called by `open`, and by the threads that open tasks of a cluster, which catch panics.
-        ("engine/src/engine/cluster/open.rs", &[]),
+        ("engine/src/cluster/open.rs", &[]),
         // Called through `guard::caught` in `tokens`, where a panic counts as an error of the function.
         ("kafka/src/connection.rs", &[]),
         ("kafka/src/source", &[Place::Task]),
@@ -74,7 +87,7 @@ fn what_is_kept_of_the_program_stands_behind_the_guard() {
         };
         for line in code.lines().filter(is_field) {
             // A source within a source, whose own methods are called through the guard.
-            let is_nested = path == "local/src/receiver/through.rs" && line.contains("reader: ");
+            let is_nested = path == "connector/src/receiver/through.rs" && line.contains("reader: ");
             let is_guarded = is_nested || line.contains("UserCode<") || line.contains("Fn(");
             assert!(is_guarded || !traits.iter().any(|name| line.contains(name)), "{path}: not UserCode: {line}");
         }

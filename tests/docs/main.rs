@@ -3,13 +3,15 @@
 //! documented bytes check those.)
 
 mod cases;
-mod examples;
 mod layers;
 mod settings;
 
 use std::collections::BTreeSet;
 use std::fs;
 use std::path::{Path, PathBuf};
+
+/// The folders of the crates that users build.
+const PRODUCT: [&str; 3] = ["crates", "connectors", "addons"];
 
 fn root() -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).parent().expect("the workspace").to_owned()
@@ -46,8 +48,8 @@ fn files(directory: &Path, extension: &str) -> Vec<PathBuf> {
 }
 
 fn source_files() -> Vec<PathBuf> {
-    let folders = ["crates", "tests", "testing/fault-injection", "benches", "examples/gallery", "examples/own-loop"];
-    folders.iter().flat_map(|folder| files(&root().join(folder), "rs")).collect()
+    let folders = ["tests", "testing", "benches", "examples/gallery", "examples/own-loop"];
+    PRODUCT.iter().chain(&folders).flat_map(|folder| files(&root().join(folder), "rs")).collect()
 }
 
 fn sources() -> Vec<String> {
@@ -143,7 +145,7 @@ fn the_tests_that_documents_name_exist() {
 fn the_messages_that_documents_quote_stand_in_the_sources() {
     let is_test =
         |path: &PathBuf| path.strip_prefix(root()).expect("below the root").to_string_lossy().contains("tests");
-    let paths = files(&root().join("crates"), "rs").into_iter().filter(|path| !is_test(path));
+    let paths = PRODUCT.iter().flat_map(|folder| files(&root().join(folder), "rs")).filter(|path| !is_test(path));
     let texts: Vec<String> = paths.map(|path| fs::read_to_string(path).expect("a source")).collect();
     let lines = texts.iter().flat_map(|text| text.lines().take_while(|line| *line != "mod tests {"));
     let lines: Vec<&str> = lines.filter(|line| !line.trim_start().starts_with("//")).collect();

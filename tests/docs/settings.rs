@@ -5,21 +5,20 @@
 use std::collections::BTreeSet;
 use std::fs;
 
-use super::examples::{public_function, type_of};
 use super::{code, column, files, root};
 
 /// Types with a table of their own, and the crate that defines their methods.
 const TYPES: &[(&str, &str)] = &[
-    ("Builder", "engine"),
-    ("Watermarks", "engine"),
-    ("KafkaSource", "kafka"),
-    ("KafkaSink", "kafka"),
-    ("FileSource", "local"),
-    ("TableSink", "objects"),
-    ("ReceiverSource", "local"),
-    ("PostgresSink", "postgres"),
-    ("PostgresSource", "postgres"),
-    ("Cluster", "millpond"),
+    ("Builder", "crates/engine"),
+    ("Watermarks", "crates/engine"),
+    ("KafkaSource", "connectors/kafka"),
+    ("KafkaSink", "connectors/kafka"),
+    ("FileSource", "connectors/files"),
+    ("TableSink", "connectors/objects"),
+    ("ReceiverSource", "crates/connector"),
+    ("PostgresSink", "connectors/postgres"),
+    ("PostgresSource", "connectors/postgres"),
+    ("Cluster", "crates/millpond"),
 ];
 
 /// Returns the settings of a type in a source: its public methods that take `self` and return `Self`.
@@ -50,6 +49,31 @@ fn signature(lines: &[&str]) -> String {
     lines[..=end].iter().map(|line| line.trim()).collect::<Vec<_>>().join(" ")
 }
 
+/// The name of the function that begins in this line, if it is public.
+fn public_function(line: &str) -> Option<&str> {
+    let mut words =
+        line.strip_prefix("pub ")?.split(' ').skip_while(|word| ["const", "async", "unsafe"].contains(word));
+    (words.next()? == "fn").then(|| words.next()?.split(['(', '<']).next()).flatten()
+}
+
+/// The type in the first line of an `impl` block: `DStream` for `impl<'g, T: Send + 'static> DStream<'g, T> {`.
+fn type_of(line: &str) -> &str {
+    let rest = line.trim_start_matches("impl");
+    let mut depth = 0;
+    let mut previous = ' ';
+    let after_generics = rest.find(|c: char| {
+        match c {
+            '<' => depth += 1,
+            '>' if previous != '-' => depth -= 1,
+            _ => {}
+        }
+        previous = c;
+        depth == 0 && c == ' '
+    });
+    let name = after_generics.map_or("", |at| &rest[at + 1..]);
+    name.split(['<', ' ']).next().unwrap_or(name)
+}
+
 fn is_setting(signature: &str) -> bool {
     let signature = signature.split(" where ").next().unwrap_or_default();
     let takes_self = ["(self", "(mut self", "( self", "( mut self"].iter().any(|start| signature.contains(start));
@@ -61,10 +85,10 @@ fn is_setting(signature: &str) -> bool {
 fn the_page_of_settings_is_complete() {
     let page = fs::read_to_string(root().join("docs/settings.md")).expect("the page");
     for (name, folder) in TYPES {
-        let sources = files(&root().join("crates").join(folder).join("src"), "rs");
+        let sources = files(&root().join(folder).join("src"), "rs");
         let sources = sources.into_iter().map(|path| fs::read_to_string(path).expect("a source"));
         let exist: BTreeSet<String> = sources.flat_map(|source| settings(&source, name)).collect();
-        assert!(!exist.is_empty(), "no settings of {name} in crates/{folder}: were they found?");
+        assert!(!exist.is_empty(), "no settings of {name} in {folder}: were they found?");
         let cells = column(&page, &format!("`{name}`"));
         let listed: BTreeSet<String> = cells.iter().flat_map(|cell| code(cell)).map(str::to_owned).collect();
         let missing: Vec<&String> = exist.difference(&listed).collect();

@@ -179,7 +179,7 @@ impl PartitionedLog for Damaged {
 }
 
 #[test]
-#[ignore = "takes a minute, for a disk to fill up; `make test-alerts` runs it"]
+#[ignore = "takes a minute, for a disk to fill up; `make check ONLY=alerts` runs it"]
 fn seven_alerts_fire_for_real_pipelines_in_trouble() {
     millpond_test_support::on_small_disk("300m", cause_trouble);
 }

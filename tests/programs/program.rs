@@ -33,14 +33,8 @@ pub(crate) struct Program {
 
 /// Returns the path of an example, which cargo builds next to the tests.
 pub(crate) fn path(name: &str) -> PathBuf {
-    let test = std::env::current_exe().expect("the test's own path");
-    let profile = test.ancestors().nth(2).expect("the folder of the profile");
-    let path = profile.join("examples").join(name);
-    assert!(
-        path.is_file(),
-        "{} is not built: scripts/cargo build --workspace --examples --all-features",
-        path.display()
-    );
+    let path = millpond_test_support::built(&format!("examples/{name}"));
+    assert!(path.is_file(), "{} is not built: make test ONLY=tests/programs", path.display());
     path
 }
 

@@ -1,5 +1,5 @@
 //! Makes disk calls fail, one per run. This test covers a sample, evenly distributed over failures and
-//! kinds of files. `make disk-sweep` covers all of them.
+//! kinds of files. `make chaos ONLY=disk-sweep` covers all of them.
 
 use millpond_fault_injection::disk_sweep::{Answer, Failure, Kind, Life, Stage, Tally, cases, drawn, inflict};
 

@@ -1,4 +1,4 @@
-"""Measures logistic regression beside River and k-means beside Spark, alternately. `make bench-ml` runs it.
+"""Measures logistic regression beside River and k-means beside Spark, alternately. `make bench ONLY=ml` runs it.
 
 usage: scripts/python --spark addons/ml/reference/speed.py TEST_PROGRAM [logistic|kmeans]
 

@@ -1,4 +1,4 @@
-"""Measures `Trees` beside LightGBM's own `predict`, alternately and on one thread. `make bench-ml` runs it.
+"""Measures `Trees` beside LightGBM's own `predict`, alternately and on one thread. `make bench ONLY=ml` runs it.
 
 usage: scripts/python addons/ml/reference/speed_trees.py TEST_PROGRAM
 

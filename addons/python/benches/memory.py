@@ -1,4 +1,4 @@
-"""`make bench-memory`: the peak of resident memory above that of the idle process, for programs that make much of their input."""
+"""`make bench ONLY=memory`: the peak of resident memory above that of the idle process, for programs that make much of their input."""
 
 import json
 import os

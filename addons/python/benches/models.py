@@ -1,4 +1,4 @@
-"""Measures models in a pipeline beside the bare libraries, alternately and on one thread. `make bench-python ARGS=models` runs it.
+"""Measures models in a pipeline beside the bare libraries, alternately and on one thread. `make bench ONLY=python ARGS=models` runs it.
 
 usage: models.py [--rounds N] [--batches N]
 

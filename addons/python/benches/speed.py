@@ -1,4 +1,4 @@
-"""Measures keyed counts beside Bytewax, Pathway, Quix Streams and PySpark, alternately. `make bench-python` runs it.
+"""Measures keyed counts beside Bytewax, Pathway, Quix Streams and PySpark, alternately. `make bench ONLY=python` runs it.
 
 usage: speed.py [--records N] [--rounds N] [--peers PYTHON] [memory | kafka | models ...]
 

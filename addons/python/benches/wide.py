@@ -1,4 +1,4 @@
-"""The rows of Python in `make bench-wide`: each operator, source and sink on a small and a large input, beside a plain loop.
+"""The rows of Python in `make bench ONLY=wide`: each operator, source and sink on a small and a large input, beside a plain loop.
 
 usage: wide.py [small | large] [ROW ...]
 """

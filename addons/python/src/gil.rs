@@ -23,7 +23,6 @@ static IS_FORKED: AtomicBool = AtomicBool::new(false);
 static BUSY: AtomicUsize = AtomicUsize::new(0);
 
 thread_local! {
-    static EXIT_HANDLER: ExitHandler = ExitHandler::new();
     static KEPT: Option<KeptState> = KeptState::new();
 }
 
@@ -80,53 +79,9 @@ pub(crate) fn busy<R>(f: impl FnOnce() -> R) -> R {
             BUSY.fetch_sub(1, Ordering::Release);
         }
     }
-    park_at_exit();
     BUSY.fetch_add(1, Ordering::Relaxed);
     let _counted = Counted;
     f()
-}
-
-/// Has room for glibc's `struct _pthread_cleanup_buffer`.
-type CleanupBuffer = [usize; 4];
-
-/// Lets this thread outlast the interpreter while it has frames of Rust.
-///
-/// Before 3.14, an interpreter that is shutting down calls `pthread_exit` in each thread that asks for the GIL. That unwinds the
-/// stack, which aborts the process at a frame of Rust. This thread sleeps until the process ends instead, as in later versions.
-#[pyfunction]
-pub(crate) fn park_at_exit() {
-    // A thread that is ending calls no more functions.
-    let _ = EXIT_HANDLER.try_with(|_| ());
-}
-
-struct ExitHandler(*mut CleanupBuffer);
-
-impl ExitHandler {
-    fn new() -> Self {
-        extern "C" fn park(_: *mut c_void) {
-            // Python 3.10 ends all its threads with `pthread_exit`.
-            // SAFETY: any thread may ask at any time.
-            while IS_CLOSED.load(Ordering::Acquire) || unsafe { ffi::Py_IsInitialized() } == 0 {
-                std::thread::sleep(std::time::Duration::MAX);
-            }
-        }
-        // glibc runs a handler when unwinding has passed its buffer, and at once if that is not on the stack. So no frame drops a
-        // Python object without the GIL.
-        let handler = ExitHandler(Box::into_raw(Box::default()));
-        // SAFETY: the buffer lives until `drop` removes it, on this thread.
-        unsafe { _pthread_cleanup_push(handler.0, park, std::ptr::null_mut()) };
-        handler
-    }
-}
-
-impl Drop for ExitHandler {
-    fn drop(&mut self) {
-        // SAFETY: the thread is ending, so it has no newer handler. The buffer is from a `Box`.
-        unsafe {
-            _pthread_cleanup_pop(self.0, 0);
-            drop(Box::from_raw(self.0));
-        }
-    }
 }
 
 /// Lets other threads attach while its value is dropped. A forked child leaks the value.
@@ -187,8 +142,6 @@ pub(crate) fn close(py: Python<'_>) {
 unsafe extern "C" {
     safe fn on_exit(handler: extern "C" fn(c_int, *mut c_void), argument: *mut c_void) -> c_int;
     safe fn _exit(status: c_int) -> !;
-    fn _pthread_cleanup_push(buffer: *mut CleanupBuffer, handler: extern "C" fn(*mut c_void), argument: *mut c_void);
-    fn _pthread_cleanup_pop(buffer: *mut CleanupBuffer, execute: c_int);
 }
 
 /// Lets the process end with its status once Python has finished, but before the destructors of C++ libraries. Those of RocksDB

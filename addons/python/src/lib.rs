@@ -61,6 +61,8 @@ mod state;
 mod tables;
 mod testing;
 
+#[cfg(feature = "same-features")]
+use millpond_same_features as _;
 use pyo3::prelude::*;
 
 #[pymodule]
@@ -99,7 +101,6 @@ fn _millpond(module: &Bound<'_, PyModule>) -> PyResult<()> {
     module.add_function(wrap_pyfunction!(incidents::note_unmatched, module)?)?;
     module.add_function(wrap_pyfunction!(gil::close, module)?)?;
     module.add_function(wrap_pyfunction!(gil::note_fork, module)?)?;
-    module.add_function(wrap_pyfunction!(gil::park_at_exit, module)?)?;
     module.add_function(wrap_pyfunction!(gil::skip_destructors_at_exit, module)?)?;
     module.add_function(wrap_pyfunction!(logging::next_log_record, module)?)?;
     module.add_function(wrap_pyfunction!(logging::set_log_level, module)?)?;

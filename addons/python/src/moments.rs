@@ -57,11 +57,8 @@ pub(crate) fn text<'t>(object: &Object<'_>, text: &'t mut [u8; 32]) -> PyResult<
 #[pyfunction]
 pub(crate) fn datetime_of<'py>(text: &Bound<'py, PyString>) -> PyResult<Object<'py>> {
     let (py, plain) = (text.py(), text.to_str()?);
-    let of_text = known(py)?.of_text.bind(py);
-    match plain.strip_suffix('Z') {
-        _ if plain.contains('[') => py.import("millpond._codec")?.call_method1("in_named_zone", (text,)),
-        // Python 3.10 does not know the Z.
-        Some(moment) => of_text.call1(([moment, "+00:00"].concat(),)),
-        None => of_text.call1((text,)),
+    if plain.contains('[') {
+        return py.import("millpond._codec")?.call_method1("in_named_zone", (text,));
     }
+    known(py)?.of_text.bind(py).call1((text,))
 }

@@ -3,7 +3,7 @@
 import dataclasses
 import enum
 import json
-from datetime import date, datetime, time, timedelta, timezone
+from datetime import UTC, date, datetime, time, timedelta, timezone
 from decimal import Decimal
 from typing import Any, NamedTuple
 from uuid import UUID
@@ -53,7 +53,7 @@ def proto(body):
 
 DURATION, MONEY = logical("fixed", "duration", name="Span", size=12), logical("bytes", "decimal", precision=30, scale=2)
 STATUS = {"type": "enum", "name": "Status", "symbols": ["open", "paid"]}
-INSTANTS = [datetime(1969, 12, 31, 23, 59, 59, 999999, timezone.utc), datetime(2026, 7, 1, tzinfo=timezone(timedelta(hours=2)))]
+INSTANTS = [datetime(1969, 12, 31, 23, 59, 59, 999999, UTC), datetime(2026, 7, 1, tzinfo=timezone(timedelta(hours=2)))]
 TIMES, SPANS = [time(23, 59, 59, 999999), time(0)], [timedelta(days=2, seconds=90, milliseconds=5), timedelta(0)]
 TYPES = {
     "whole": Type(int, [2**63 - 1, -(2**63)], "bigint", "long", "int64", "integer"),

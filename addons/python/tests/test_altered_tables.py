@@ -3,7 +3,7 @@
 import json
 import urllib.request
 from contextlib import suppress
-from datetime import datetime, timezone
+from datetime import UTC, datetime
 from decimal import Decimal
 from uuid import uuid4
 
@@ -98,7 +98,7 @@ def test_the_parts_of_a_tuple_do_not_slip_into_other_columns(sink, shop, tmp_pat
 @pytest.mark.parametrize(
     ("old", "new", "text", "wanted", "is_live"),
     [
-        ("timestamp", "timestamptz", NOON, NOON.replace(tzinfo=timezone.utc), True),
+        ("timestamp", "timestamptz", NOON, NOON.replace(tzinfo=UTC), True),
         ("timestamptz", "timestamp", NOON, NOON, False),
         ("int", "oid", -1, 2**32 - 1, False),
     ],

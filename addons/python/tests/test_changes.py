@@ -6,7 +6,7 @@ import signal
 import subprocess
 import time as clock
 from dataclasses import dataclass
-from datetime import date, datetime, time, timedelta, timezone
+from datetime import UTC, date, datetime, time, timedelta, timezone
 from decimal import Decimal
 from typing import Annotated, NamedTuple, TypedDict
 from uuid import UUID, uuid4
@@ -101,7 +101,7 @@ VALUES = {
     "'infinity'::date": "infinity",
     "'13:00:01.5+02'::timetz": time(13, 0, 1, 500_000, timezone(timedelta(hours=2))),
     "'2026-05-06 13:00:00.12'::timestamp": datetime(2026, 5, 6, 13, 0, 0, 120_000),
-    "'2026-05-06 13:00+02'::timestamptz": datetime(2026, 5, 6, 11, tzinfo=timezone.utc),
+    "'2026-05-06 13:00+02'::timestamptz": datetime(2026, 5, 6, 11, tzinfo=UTC),
     "'1 day -2 minutes -3.000001 seconds'::interval": timedelta(1, -123, -1),
     "'1 month'::interval": "P1M",
     f"'{UUID(int=7)}'::uuid": UUID(int=7),

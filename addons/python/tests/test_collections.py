@@ -7,7 +7,7 @@ import subprocess
 import sys
 from collections import namedtuple
 from dataclasses import make_dataclass
-from datetime import datetime, timedelta, timezone
+from datetime import UTC, datetime, timedelta, timezone
 from decimal import Decimal
 
 import millpond as mp
@@ -282,7 +282,7 @@ def joined(on):
     return lambda left, right: left.to_table("left").join("both", right.to_table("right"), on=on).updates()
 
 
-NOON = datetime(2026, 1, 1, 12, tzinfo=timezone.utc)
+NOON = datetime(2026, 1, 1, 12, tzinfo=UTC)
 
 
 @pytest.mark.parametrize("on", [None, lambda row: row])

@@ -434,7 +434,7 @@ def test_postgres_gets_each_value_in_its_column_and_in_the_form_of_that_column(p
         strict=True,
     )
     row = {f"c{at}": value for at, value in enumerate(values)}
-    assert stored("forms", ", ".join(map("{} {}".format, row, columns)), row) == ["|".join(texts)]
+    assert stored("forms", ", ".join(map("{} {}".format, row, columns, strict=False)), row) == ["|".join(texts)]
     joined = (1, (Line("tea"), None)), (2, (Line("jam"), {"name": "ada"}))
     assert stored("joined", "id int, item text, price numeric, name text", *joined) == ["1|tea||", "2|jam||ada"]
     assert stored("alone", "id int, name text, city text, item text", (1, (None, "tea")), optional_columns=["name", "city"]) == [

@@ -1,4 +1,7 @@
-"""Tables from the records of real Debezium, which `make recordings` has stored. `tests/recordings/changes.sql` has the statements."""
+"""Tables from the records of real Debezium, which `make check ONLY=recordings` has stored.
+
+`tests/recordings/changes.sql` has the statements.
+"""
 
 import json
 import signal

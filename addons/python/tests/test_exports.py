@@ -6,7 +6,7 @@ import subprocess
 import sys
 import types
 import unicodedata
-from datetime import date, datetime, time, timedelta, timezone
+from datetime import UTC, date, datetime, time, timedelta
 from decimal import Decimal
 from typing import Annotated, Literal, NamedTuple, NewType
 
@@ -61,7 +61,7 @@ CELLS = {
     "no time": (datetime, {}, dict.fromkeys(["4.3.2026 12.30", "2026-03-04T12,5", "2026-03-04 12:30.5"], BAD)),
     "day with an offset": (datetime, {}, {"2026-03-04+01:00": BAD, "2026-03-04-05:00": BAD, "2026-03-04 -05:00": BAD}),
     "milliseconds": (datetime, {}, {"1701011200000": BAD}),
-    "zone": (datetime, {}, {"2026-03-04 12:30:00 UTC": NOON.replace(tzinfo=timezone.utc), "2026-03-04 12:30:00 CST": BAD}),
+    "zone": (datetime, {}, {"2026-03-04 12:30:00 UTC": NOON.replace(tzinfo=UTC), "2026-03-04 12:30:00 CST": BAD}),
     "time of day": (time, {}, {"12:30": time(12, 30), "12.30": BAD, "12:30.5": BAD}),
     "short year": (date, {"date_format": "%m/%d/%y"}, {"3/4/26": DAY, "12/31/99": date(1999, 12, 31), "13/4/26": BAD}),
     "formats": (date | None, {"date_format": ["%d-%b-%y", "%d%m%Y"]}, {"04-MAR-26": DAY, "04032026": DAY, "": None}),

@@ -1,4 +1,4 @@
-"""Files of properties that were written for Java's clients. `make recordings` has stored their defaults."""
+"""Files of properties that were written for Java's clients. `make check ONLY=recordings` has stored their defaults."""
 
 import millpond as mp
 import pytest

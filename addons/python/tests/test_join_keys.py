@@ -1,7 +1,7 @@
 """A join whose sides have keys of different types finds nothing, which must not pass in silence."""
 
 import enum
-from datetime import datetime, timezone
+from datetime import UTC, datetime
 from typing import NamedTuple
 
 import millpond as mp
@@ -9,7 +9,7 @@ import pytest
 from pipelines import collect, in_time, source
 from test_table_lives import counted
 
-NOON = datetime(2026, 5, 6, 12, tzinfo=timezone.utc)
+NOON = datetime(2026, 5, 6, 12, tzinfo=UTC)
 
 
 def refusal(place):

@@ -5,7 +5,7 @@ import json
 import typing
 from collections import Counter, OrderedDict, defaultdict, deque
 from collections.abc import Mapping, Sequence
-from datetime import date, datetime, time, timedelta, timezone
+from datetime import UTC, date, datetime, time, timedelta
 from decimal import Decimal
 from typing import Annotated, Any, Final, Generic, Literal, NewType, TypeVar
 from uuid import UUID
@@ -147,7 +147,7 @@ def test_an_annotation_that_cannot_be_obeyed_is_refused_at_its_line(annotation, 
 
 
 DECIMALS = st.decimals(allow_nan=False)
-ZONES = st.sampled_from([None, timezone.utc, ZoneInfo("Asia/Tokyo")])
+ZONES = st.sampled_from([None, UTC, ZoneInfo("Asia/Tokyo")])
 # Each is an annotation with a strategy for its values.
 LEAVES = st.sampled_from(
     [

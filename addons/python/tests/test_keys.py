@@ -3,7 +3,7 @@
 import dataclasses
 import enum
 import operator
-from datetime import datetime, timedelta, timezone
+from datetime import UTC, datetime, timedelta, timezone
 from decimal import Decimal
 from zoneinfo import ZoneInfo
 
@@ -18,7 +18,7 @@ class Place:
     part: object
 
 
-NIGHT = datetime(2025, 12, 31, 23, 30, tzinfo=timezone.utc)
+NIGHT = datetime(2025, 12, 31, 23, 30, tzinfo=UTC)
 EQUAL = [
     (19.0, 19),
     (NIGHT.astimezone(ZoneInfo("Europe/Berlin")), NIGHT.astimezone(timezone(timedelta(hours=-5)))),
@@ -115,7 +115,7 @@ def test_keys_with_a_renamed_member_refuse_starts_until_one_accepts_that(pond):
         ((1, None), ("1", "a")),
         (frozenset([1]), frozenset(["1"])),
         ("0:00:01", timedelta(seconds=1)),
-        (datetime(2026, 5, 6), datetime(2026, 5, 6, tzinfo=timezone.utc)),
+        (datetime(2026, 5, 6), datetime(2026, 5, 6, tzinfo=UTC)),
     ],
 )
 def test_keys_of_another_type_stop_the_pipeline_until_a_start_accepts_them(pond, old, new):

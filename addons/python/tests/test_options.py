@@ -9,7 +9,11 @@ import pytest
 from conftest import PACKAGE, ROOT
 from millpond.errors import _without_steps
 
-CRATES = ["kafka", "local", "objects", "postgres", "receivers", "schemas", "connector", "millpond"]
+CRATES = [
+    *(f"connectors/{name}" for name in ("kafka", "files", "objects", "postgres", "receivers", "schemas")),
+    "crates/connector",
+    "crates/millpond",
+]
 IN_OTHER_CLASSES = {
     "ChannelSource": [mp.Channel],
     "Csv": [mp.FileSource],
@@ -63,7 +67,7 @@ def rust_files(*directories):
 def rust_options():
     """Returns the documented methods that consume a connector, by its type."""
     options = defaultdict(set)
-    for text in rust_files(*(ROOT / "crates" / crate / "src" for crate in CRATES)):
+    for text in rust_files(*(ROOT / crate / "src" for crate in CRATES)):
         for name, body in re.findall(r"(?ms)^impl(?:<[^\n]*?>)? (?:\w+::)*(\w+)(?:<[^\n]*>)?(?: \{|\nwhere)\n(.*?)^\}", text):
             if re.search("(Source|Sink|Cluster|Connection|Topic|Registry)$", name) or name in IN_OTHER_CLASSES:
                 for attributes, method in re.findall(r"((?:#\[.*\]\s*)*)pub fn (\w+)(?:<.*>)?\(\s*(?:mut )?self\b", body):
@@ -109,7 +113,7 @@ def test_messages_name_options_as_python_spells_them():
     classes = [cls for cls in vars(mp).values() if inspect.isclass(cls) and issubclass(cls, mp.Source | mp.Sink | mp.Cluster)]
     options = set().union(*map(keywords, classes)) & set().union(*rust_options().values())
     call, found = re.compile(rf"(?<![\w.])\.?({'|'.join(options)})\(|(DataLoss|ColumnType|FieldType|Source|Sink)::"), []
-    for text in rust_files(*(ROOT / "crates" / crate / "src" for crate in [*CRATES, "engine"])):
+    for text in rust_files(*(ROOT / crate / "src" for crate in [*CRATES, "crates/engine"])):
         for literal in re.findall(r'(?s)"((?:[^"\\]|\\.)*)"', re.sub(r"(?s)'\\?\"'|#\[diagnostic.*?\)\]", "", text)):
             message = re.sub(r"\\\n\s*", "", literal).replace("{only:?}", "0..1").replace("{setting}", "on_data_loss")
             found += (

@@ -7,7 +7,7 @@ import sqlite3
 import threading
 from contextlib import closing
 from dataclasses import dataclass
-from datetime import date, datetime, timedelta, timezone
+from datetime import UTC, date, datetime, timedelta
 from decimal import Decimal
 from uuid import UUID
 
@@ -153,7 +153,7 @@ def test_values_arrive_as_they_were_and_a_type_parses_them(tmp_path, source):
         b"\xff",
         (1, 2),
         Sale(Decimal("1.50")),
-        Visit(id=UUID(int=1), at=datetime(2026, 1, 1, tzinfo=timezone.utc)),
+        Visit(id=UUID(int=1), at=datetime(2026, 1, 1, tzinfo=UTC)),
     ]
     assert copied(tmp_path / "plain", source(values), Memory(), 6) == values
     texts = source(['{"price": 1.10}', "{", b'{"price": 2}', {"price": Decimal(3)}], skip_malformed=True)

@@ -10,7 +10,7 @@ import millpond as mp
 import pytest
 from conftest import PACKAGE, ROOT
 
-# `make changed` finds the pages of a test by these names.
+# `make test SINCE=main` finds the pages of a test by these names.
 PAGES = [
     "docs/cluster.md",
     "docs/connectors/README.md",

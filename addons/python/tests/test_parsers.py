@@ -4,7 +4,7 @@ import enum
 import shutil
 import subprocess
 import sys
-from datetime import datetime, timedelta, timezone
+from datetime import UTC, datetime, timedelta
 from decimal import Decimal
 from typing import Annotated, Any, Literal
 
@@ -93,7 +93,7 @@ class Shift(msgspec.Struct):
 
 def test_an_inherited_directory_still_gives_msgspec_the_times_that_only_python_reads():
     lines = [f'{{"begins":"2026-03-04 10:00{more}}}' for more in (':00+00"', ':00+00","kind":"x"', '"')]
-    assert read(Shift, lines, D796706B) == [Shift(datetime(2026, 3, 4, 10, tzinfo=timezone.utc))]
+    assert read(Shift, lines, D796706B) == [Shift(datetime(2026, 3, 4, 10, tzinfo=UTC))]
 
 
 class Renamed(msgspec.Struct, rename="camel"):

@@ -2,7 +2,7 @@
 
 import enum
 from dataclasses import dataclass
-from datetime import date, datetime, time, timedelta, timezone
+from datetime import UTC, date, datetime, time, timedelta
 from typing import Annotated
 from unittest import mock
 
@@ -125,7 +125,7 @@ def test_postgres_gets_values_of_members_and_own_json_in_cells(rig):
 def test_nanoseconds_are_cut(rig, make):
     put(rig.directory / "in", "a", '{"k": ["2026-05-06T13:00:14.123456111Z", "13:00:14.1234561"]}\n')
     read = rig.reads(lambda _: mp.FileSource(rig.directory / "in", existing_files=True), make(tuple[datetime, time]))
-    assert read.k == (datetime(2026, 5, 6, 13, 0, 14, 123456, timezone.utc), time(13, 0, 14, 123456))
+    assert read.k == (datetime(2026, 5, 6, 13, 0, 14, 123456, UTC), time(13, 0, 14, 123456))
 
 
 @dataclass

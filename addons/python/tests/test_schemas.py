@@ -11,7 +11,7 @@ import time
 import urllib.error
 import urllib.request
 from dataclasses import dataclass
-from datetime import date, datetime, timezone
+from datetime import UTC, date, datetime
 from decimal import Decimal
 from uuid import UUID
 from zoneinfo import ZoneInfo
@@ -141,7 +141,7 @@ def test_avro_keys_and_values_pass_with_references_logical_types_and_two_version
         "entry": list(parts),
     }
     versions = [record("Booking", **fields), record("Booking", **fields, note=["null", "string"])]
-    at, amount = datetime(1969, 1, 2, 3, 4, 5, 6, timezone.utc), Decimal("-12345678901234567890.12")
+    at, amount = datetime(1969, 1, 2, 3, 4, 5, 6, UTC), Decimal("-12345678901234567890.12")
     plain = {"id": UUID(int=5), "at": at, "day": at.date(), "photo": b"\xff"}
     references, sent = (
         [SchemaReference(name, name, 1) for name in parts],

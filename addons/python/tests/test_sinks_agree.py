@@ -5,7 +5,7 @@ import signal
 import struct
 import urllib.request
 from dataclasses import dataclass
-from datetime import datetime, time, timedelta, timezone
+from datetime import UTC, datetime, time, timedelta
 from decimal import Decimal
 from uuid import uuid4
 
@@ -39,7 +39,7 @@ from test_schemas import in_avro, of_avro, url  # noqa: F401
 
 # ruff: noqa: F811
 
-CUT = datetime(2026, 5, 6, 13, 0, 14, 123456, timezone.utc)
+CUT = datetime(2026, 5, 6, 13, 0, 14, 123456, UTC)
 
 
 @pytest.fixture(scope="module")

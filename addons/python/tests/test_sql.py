@@ -8,7 +8,7 @@ import socket
 import urllib.request
 import zipfile
 from dataclasses import dataclass, make_dataclass
-from datetime import date, datetime, time, timedelta, timezone
+from datetime import UTC, date, datetime, time, timedelta
 from decimal import Decimal
 from ipaddress import IPv4Address
 from typing import Any, Literal, NamedTuple, TypedDict
@@ -22,7 +22,7 @@ import pytest
 from conftest import PACKAGE
 from pipelines import collect, outputs, source
 
-NOON = datetime(2026, 3, 1, 12, tzinfo=timezone.utc)
+NOON = datetime(2026, 3, 1, 12, tzinfo=UTC)
 Status = enum.Enum("Status", {"PAID": "paid", "OPEN": 2})
 Level = enum.IntEnum("Level", {"LOW": 9, "HIGH": 10})
 Rights = enum.Flag("Rights", ["READ", "WRITE"])
@@ -63,7 +63,7 @@ VALUES = [
     (Decimal, Decimal("-12345678901234567890.123456789")),
     (Decimal, Decimal("1E+2")),
     (datetime, datetime(2026, 7, 1, 0, 0, 0, 1, ZoneInfo("Europe/Berlin"))),
-    (datetime, datetime.max.replace(tzinfo=timezone.utc)),
+    (datetime, datetime.max.replace(tzinfo=UTC)),
     (pydantic.NaiveDatetime, datetime.min),
     (date, date(1969, 12, 31)),
     (time, time.max),

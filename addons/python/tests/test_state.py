@@ -3,7 +3,7 @@
 import dataclasses
 import enum
 import random
-from datetime import datetime, timezone
+from datetime import UTC, datetime
 
 import millpond as mp
 import pytest
@@ -141,7 +141,7 @@ def test_a_pickled_state_goes_on_where_it_was():
 
 
 def test_state_without_a_sink_is_computed_and_read_in_several_forms(pond):
-    noon = datetime(2026, 12, 25, 12, tzinfo=timezone.utc)
+    noon = datetime(2026, 12, 25, 12, tzinfo=UTC)
     test = pond(lambda app: source(app).update_active_by_key("cards", lambda new, _: Card(sum(new), noon)).served())
     cards = test.feed("in", [("a", 1), ("b", 3), ("c", 2)]).tick().state("cards")
     assert cards.get_many(["b", "z"]) == [Card(3, noon), None]

@@ -6,7 +6,7 @@ import importlib.resources
 import os
 import subprocess
 import sys
-from datetime import date, datetime, time, timezone
+from datetime import UTC, date, datetime, time
 from decimal import Decimal
 from typing import NamedTuple
 from zoneinfo import ZoneInfo
@@ -52,7 +52,7 @@ class Model(pydantic.BaseModel):
     tags: list[str]
 
 
-ZONES = st.sampled_from([None, timezone.utc, ZoneInfo("Europe/Berlin")])
+ZONES = st.sampled_from([None, UTC, ZoneInfo("Europe/Berlin")])
 HASHABLE = st.one_of(
     st.none(),
     st.booleans(),
@@ -93,7 +93,7 @@ def test_a_value_comes_back_equal_and_with_its_types(value):
 def test_damaged_bytes_raise_an_ordinary_exception(data):
     try:
         decode(data)
-    except (ValueError, TypeError):
+    except ValueError, TypeError:
         pass
 
 

@@ -30,18 +30,17 @@ mod runtime;
 #[doc(hidden)]
 pub mod simulation;
 mod storage;
-pub mod testing;
 mod threads;
 
 pub use cluster::{ClusterContext, ClusterStatus, InCluster, MemberStatus, RunningCluster, TaskMove, TaskStatus};
 pub use compute::batch::{self, BatchContext, Broadcast};
 pub use compute::exec::{Accumulator, Speculation};
 pub use compute::rdd::{self, Rdd};
-pub use context::StreamingContext;
 pub use context::builder::Builder;
 pub use context::running::Running;
 #[doc(hidden)]
 pub use context::supervisor::notify_systemd;
+pub use context::{StreamingContext, testing};
 pub use millpond_state::StateBackend;
 pub use observe::listen;
 pub use observe::status::{ContextState, Progress};

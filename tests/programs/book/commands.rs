@@ -33,10 +33,29 @@ fn check_options(help: &str, words: &[&str]) -> Checked {
 }
 
 fn check_make(words: &[&str]) -> Checked {
-    let makefile = read("Makefile");
-    words.iter().try_for_each(|word| {
-        let wanted = word.split_once('=').map_or(format!("\n{word}:"), |(variable, _)| format!("$({variable})"));
-        require(makefile.contains(&wanted), word)
+    // These goals have a makefile of their own, whose goals are the values of `ONLY`.
+    let goal = words.iter().find(|word| ["check", "chaos", "bench"].contains(word));
+    let part = goal.map(|goal| read(&format!("scripts/make/{goal}.mk")));
+    let makefile = read("Makefile") + &read("scripts/make/common.mk");
+    words.iter().try_for_each(|word| match (word.split_once('='), &part) {
+        (Some(("ONLY", value)), Some(part)) => require(
+            value == "help"
+                || part.contains(&format!(
+                    "
+{value}:"
+                )),
+            word,
+        ),
+        (Some((variable, _)), _) => {
+            require(part.iter().chain([&makefile]).any(|text| text.contains(&format!("$({variable})"))), word)
+        }
+        (None, _) => require(
+            makefile.contains(&format!(
+                "
+{word}:"
+            )),
+            word,
+        ),
     })
 }
 

@@ -1,6 +1,6 @@
 # Prepares the shell in which recipes.rs follows a page.
 
-# Replaces Cargo, because the programs are built already. commands.rs checks the arguments, and `make package` uses the real one.
+# Replaces Cargo, because the programs are built already. commands.rs checks the arguments, and `make check ONLY=package` uses the real one.
 cargo() {
     case $1 in
     new) mkdir "$2" ;;

@@ -96,11 +96,15 @@ fn implementers(code: &str, traits: &str) -> Vec<String> {
 
 fn operators() -> BTreeSet<String> {
     let (mut all, mut algorithms) = (Vec::new(), Vec::new());
-    for (folder, prefix) in
-        [("engine/src/stream", ""), ("graph/src", "graph::"), ("ml/src", "ml::"), ("onnx/src", "onnx::")]
-    {
-        for (path, text) in sources(&root().join("crates").join(folder)) {
-            let is_event_time = path.parent().is_some_and(|folder| folder.ends_with("event"));
+    for (folder, prefix) in [
+        ("crates/engine/src/graph", ""),
+        ("crates/engine/src/operators", ""),
+        ("addons/graph/src", "graph::"),
+        ("addons/ml/src", "ml::"),
+        ("addons/onnx/src", "onnx::"),
+    ] {
+        for (path, text) in sources(&root().join(folder)) {
+            let is_event_time = path.parent().is_some_and(|folder| folder.ends_with("event_time"));
             all.extend(functions(if is_event_time { "event::" } else { prefix }, &text));
             algorithms
                 .extend(implementers(&text, "Learner|Detector|Sketch").iter().map(|name| format!("{prefix}{name}")));
@@ -115,7 +119,9 @@ fn connectors() -> BTreeSet<String> {
     let manifest = fs::read_to_string(root().join("crates/millpond/Cargo.toml")).expect("a manifest");
     let dependencies = manifest.split("\n[").find(|table| table.starts_with("dependencies]")).expect("dependencies");
     let crates = dependencies.lines().filter_map(|line| line.strip_prefix("millpond-")?.split([' ', '.']).next());
-    let files = crates.flat_map(|name| sources(&root().join("crates").join(name).join("src")));
+    let files = crates
+        .flat_map(|name| ["crates", "connectors"].map(|folder| root().join(folder).join(name).join("src")))
+        .flat_map(|path| sources(&path));
     // What an implementation in memory holds ends with its process, so no later build can meet it.
     let code: String = files.filter(|(path, _)| !path.ends_with("memory.rs")).map(|(_, text)| text + "\n").collect();
     let tables = code.lines().filter_map(|line| line.strip_prefix("pub type ")?.split_once("<T> = TableSink<"));

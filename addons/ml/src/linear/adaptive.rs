@@ -251,7 +251,7 @@ impl Regression {
         let (standardized, maxima) = buffer.split_at_mut(own.features.len());
         // A sample is enough, and keeps large batches fast.
         if *records <= USUAL_AFTER {
-            for (pair, value) in maxima.chunks_exact_mut(2).zip(features.iter().chain([&label])) {
+            for (pair, value) in maxima.as_chunks_mut::<2>().0.iter_mut().zip(features.iter().chain([&label])) {
                 (pair[0], pair[1]) = (pair[0].max(*value), pair[1].max(-value));
             }
         }
@@ -324,7 +324,7 @@ impl<X: Features> Learner<Labeled<X>> for Regression {
             *weight = label.scale() * column.weight / column.scale();
             model.intercept -= *weight * column.mean;
         }
-        let ranges = buffer[learned.features.len()..].chunks_exact(2).map(|pair| pair[0] + pair[1]);
+        let ranges = buffer[learned.features.len()..].as_chunks::<2>().0.iter().map(|pair| pair[0] + pair[1]);
         let mut columns = learned.features.iter().chain(std::iter::once(label)).zip(ranges);
         let may_restart = self.skips_outliers && records >= USUAL_AFTER;
         if may_restart && columns.any(|(column, range)| column.is_spoiled(learned.steps, range)) {

@@ -148,13 +148,13 @@ impl Trees {
             self.refuse_length(row.len());
         }
         let row = Vec::from_iter(row.iter().map(|value| self.library.read(*value)));
-        let mut groups = self.trees[..self.used].chunks_exact(tree::LANES);
-        for group in &mut groups {
+        let (groups, rest) = self.trees[..self.used].as_chunks::<{ tree::LANES }>();
+        for group in groups {
             let leaves =
                 Tree::leaves(std::array::from_fn::<_, { tree::LANES }, _>(|lane| &group[lane].0), &row, self.library);
             group.iter().zip(leaves).for_each(|((_, output), leaf)| each(*output, leaf));
         }
-        groups.remainder().iter().for_each(|(tree, output)| each(*output, Tree::leaves([tree], &row, self.library)[0]));
+        rest.iter().for_each(|(tree, output)| each(*output, Tree::leaves([tree], &row, self.library)[0]));
     }
 
     #[cold]

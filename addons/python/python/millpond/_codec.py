@@ -22,14 +22,13 @@ from datetime import date, datetime, time, timedelta
 from decimal import Decimal
 from pathlib import PurePath
 from types import SimpleNamespace
-from typing import Any, TypeVar
+from typing import Any
 from uuid import UUID
 from zoneinfo import ZoneInfo
 
 from millpond import _details, _millpond
 from millpond._details import Stored
 
-T = TypeVar("T")
 Encoder = tuple[str | None, Callable[[Any], Any], _details.Finder | None]
 Decoder = Callable[..., Any]
 
@@ -449,7 +448,7 @@ def _tried(encode: Callable[[Any], Any], decode: Decoder, value: object) -> Any:
     return plain
 
 
-def register(cls: type[T], *, encode: Callable[[T], Any] | None = None, decode: Callable[[Any], T] | None = None) -> type[T]:
+def register[T](cls: type[T], *, encode: Callable[[T], Any] | None = None, decode: Callable[[Any], T] | None = None) -> type[T]:
     """Lets objects of a class be records, keys and states. Returns the class.
 
     `encode` returns a value that Millpond can encode, the same one for equal objects. `decode` makes the object from it, and
@@ -475,7 +474,7 @@ def register(cls: type[T], *, encode: Callable[[T], Any] | None = None, decode: 
 PICKLED: set[type] = set()
 
 
-def pickled(cls: type[T]) -> type[T]:
+def pickled[T](cls: type[T]) -> type[T]:
     """Lets objects of a class be states, through `pickle`. Returns the class.
 
     Whoever can write to the application's directory can then run code in this process. Equal objects can have different pickles, so

@@ -1,11 +1,9 @@
 """The operators of `DStream` that keep many values for each key."""
 
-from __future__ import annotations
-
 import bisect
 import heapq
 from collections.abc import Callable, Iterator
-from typing import TYPE_CHECKING, Any, Generic, TypeVar, cast
+from typing import TYPE_CHECKING, Any, cast
 
 from millpond import _millpond
 from millpond._distinct import distinct, watch
@@ -15,9 +13,6 @@ from millpond.collections import Collection, List, Map, SortedMap
 if TYPE_CHECKING:
     from millpond.streams import DStream
 
-T = TypeVar("T", covariant=True)
-K = TypeVar("K")
-V = TypeVar("V")
 
 KINDS: dict[str, type[Collection]] = {kind.__name__: kind for kind in (Map, SortedMap, List)}
 # Maximum number of maps in which an operator looks for changed classes beyond their ends.
@@ -75,7 +70,7 @@ def lending(kind: type[Collection], function: Callable[[Any, Any, Any], Any]) ->
     return {"kind": kind.__name__, "function": call}
 
 
-class Collecting(Generic[T]):
+class Collecting[T]:
     def _pairs(self) -> DStream[Any]:
         return cast("DStream[Any]", self)
 
@@ -86,7 +81,7 @@ class Collecting(Generic[T]):
             pairs = pairs._of(pairs._keyed("any")).shuffle(f"{name}-keys")
         return pairs._by_key(operator, object, name=name, **arguments)
 
-    def map_with_collection(
+    def map_with_collection[K, V](
         self: Collecting[tuple[K, V]], name: str, kind: type[Collection], function: Callable[[K, V, Any], Any]
     ) -> DStream[Any]:
         """Calls `function(key, value, collection)` for each record, with the key's `Map`, `SortedMap` or `List`.
@@ -97,16 +92,18 @@ class Collecting(Generic[T]):
         results._node.key_type = None
         return results
 
-    def count_distinct_by_key(self: Collecting[tuple[K, V]], name: str) -> DStream[tuple[K, int]]:
+    def count_distinct_by_key[K, V](self: Collecting[tuple[K, V]], name: str) -> DStream[tuple[K, int]]:
         """Counts the different values of each key exactly, and returns the counts that a batch has changed."""
         watch(self, name)
         return self._pairs().map_values(distinct)._collected("count_distinct_by_key", name, kind="distinct")
 
-    def count_window(self: Collecting[tuple[K, V]], name: str, size: int, slide: int | None = None) -> DStream[tuple[K, list[V]]]:
+    def count_window[K, V](
+        self: Collecting[tuple[K, V]], name: str, size: int, slide: int | None = None
+    ) -> DStream[tuple[K, list[V]]]:
         """Returns the last `size` values of a key as soon as it has so many, and then after every `slide` more. Default: `size`."""
         return self._collected("count_window", name, size=size, slide=size if slide is None else slide, kind="List")
 
-    def top_by_key(
+    def top_by_key[K, V](
         self: Collecting[tuple[K, V]], name: str, n: int, by: Callable[[V], Any] | None = None
     ) -> DStream[tuple[K, list[V]]]:
         """Keeps the `n` greatest values of each key, or those with the greatest results of `by`. Returns them for each key of a batch."""

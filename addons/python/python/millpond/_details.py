@@ -86,7 +86,7 @@ def _encoded(owner: object, attributes: Mapping[str, Any]) -> dict[str, bytes]:
     for name, value in attributes.items():
         try:
             kept[name] = _owners.encode(owner, value)
-        except (TypeError, ValueError):
+        except TypeError, ValueError:
             part, kind = f"{type(owner).__qualname__}.{name}", type(value).__qualname__
             _stop(
                 f"{part} would be lost {_WHERE}, because its {kind} cannot be encoded. "
@@ -227,7 +227,7 @@ def _factory_parts(factory: Any) -> tuple[str, bytes]:
         if type(made) is defaultdict and not made and made.default_factory is factory:
             return "tree", b""
         return "class" if type(made) is factory else "copy", _owners.encode(owner, made)
-    except (TypeError, ValueError):
+    except TypeError, ValueError:
         _stop(
             f"the factory of a defaultdict would be lost {_WHERE}. "
             "Use a class, or a function that captures nothing and whose result can be encoded"

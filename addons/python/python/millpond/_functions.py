@@ -9,13 +9,12 @@ import typing
 from collections.abc import Callable, Generator, Iterable, Iterator, Sequence
 from datetime import datetime
 from itertools import islice
-from typing import Any, Generic, NamedTuple, TypeVar
+from typing import Any, NamedTuple
 
 from millpond import _libraries, _millpond, _states, _types
 from millpond._types import epoch_ms
 from millpond.errors import ConfigurationError, Failed, _failed, _RecordFailed, _says_later
 
-S = TypeVar("S")
 Function = Callable[[Any], Any]
 OfList = Callable[[list[Any]], list[Any]]
 InPieces = Callable[[list[Any]], Iterator[list[Any]]]
@@ -39,7 +38,7 @@ def checked(function: Any, operator: str) -> Any:
     return function
 
 
-def in_order(results: Iterable[S]) -> Iterable[S]:
+def in_order[S](results: Iterable[S]) -> Iterable[S]:
     """The order of a set differs from process to process, so its elements are sorted."""
     return sorted(results, key=_millpond.encode) if isinstance(results, set | frozenset) else results
 
@@ -330,12 +329,12 @@ def not_encodable(result: Any, error: Exception) -> Failed:
 def _encodable(failed: Failed) -> Failed:
     try:
         _millpond.encode(failed.record)
-    except (TypeError, ValueError, ConfigurationError):
+    except TypeError, ValueError, ConfigurationError:
         return failed._replace(record=re.sub(r" at 0x[0-9a-f]+", "", ascii(failed.record)))
     return failed
 
 
-def copies_of(value: S) -> Callable[[], S]:
+def copies_of[S](value: S) -> Callable[[], S]:
     """Returns a function that returns the value, and never one that somebody else may have changed."""
     if type(value) in (int, float, str, bytes, bool):
         return lambda: value
@@ -357,7 +356,7 @@ def fold(function: Callable[[Any, Any], Any], first: Function) -> Callable[[list
     return update
 
 
-class State(Generic[S]):
+class State[S]:
     """The state of one key during one call of the function of `map_with_state`."""
 
     __slots__ = ("_changed", "_state", "_timers", "is_timing_out", "time_ms", "timer_ms")

@@ -47,7 +47,7 @@ def library_of(annotation: Any) -> str | None:
     if origin is Annotated:
         modules = (type(one).__module__.partition(".")[0] for one in annotation.__metadata__)
         return next((_OF_METADATA[module] for module in modules if module in _OF_METADATA), None)
-    if origin in _types.UNIONS:
+    if origin is typing.Union:
         options = _types.without_none(annotation)
         if all(getattr(getattr(one, "__struct_config__", None), "tag", None) is not None for one in options):
             return "msgspec"
@@ -195,7 +195,7 @@ def _enum_value(value: Any, wanted: list[Any]) -> Any:
 
 def _alternatives(annotations: Iterable[Any]) -> Iterator[Any]:
     for one in map(_types.unwrapped, annotations):
-        if typing.get_origin(one) in _types.UNIONS:
+        if typing.get_origin(one) is typing.Union:
             yield from _alternatives(typing.get_args(one))
         elif typing.get_origin(one) is Annotated:
             yield from _alternatives([one.__origin__])

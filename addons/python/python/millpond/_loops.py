@@ -4,12 +4,10 @@ import asyncio
 import functools
 import threading
 from collections.abc import Callable
-from typing import TypeVar
 
 from millpond import _process
 
-T = TypeVar("T")
-Poll = Callable[[Callable[[], object]], T | None]
+type Poll[T] = Callable[[Callable[[], object]], T | None]
 """Returns a result, or else arranges for a call of its argument."""
 
 
@@ -21,12 +19,12 @@ def own_loop() -> asyncio.AbstractEventLoop:
     return loop
 
 
-async def in_thread(call: Callable[[], T]) -> T:
+async def in_thread[T](call: Callable[[], T]) -> T:
     """Unlike `asyncio.to_thread`, this leaves the loop's few threads to the calls that it may wait for."""
     return await asyncio.wrap_future(_process.in_background(call))
 
 
-async def awaited(poll: Poll[T]) -> T:
+async def awaited[T](poll: Poll[T]) -> T:
     _process.enter()
     loop, woken = asyncio.get_running_loop(), asyncio.Event()
     while (result := poll(lambda: loop.call_soon_threadsafe(woken.set))) is None:
@@ -35,7 +33,7 @@ async def awaited(poll: Poll[T]) -> T:
     return result
 
 
-def waited(poll: Poll[T]) -> T:
+def waited[T](poll: Poll[T]) -> T:
     _process.enter()
     woken = threading.Event()
     while (result := poll(woken.set)) is None:

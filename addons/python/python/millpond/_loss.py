@@ -26,7 +26,7 @@ def is_rounded(number: Any) -> bool:
 class Loss:
     """Counts the values that an annotation drops or rounds."""
 
-    def __init__(self, annotation: Any, others: list["Loss"]) -> None:
+    def __init__(self, annotation: Any, others: list[Loss]) -> None:
         """`others` has one object for each annotation, because a class can contain itself."""
         self._annotation, self._others = annotation, others
         others.append(self)
@@ -40,10 +40,10 @@ class Loss:
         self._takes_lists = self._is_open or (issubclass(self._class, Iterable) and not self.has_fields and cls is not str)
         self._part = functools.lru_cache(maxsize=1024)(self._find_part)
 
-    def _other(self, annotation: Any) -> "Loss":
+    def _other(self, annotation: Any) -> Loss:
         return next((one for one in self._others if one._annotation == annotation), None) or Loss(annotation, self._others)
 
-    def _find_part(self, place: str | int | None) -> "Loss | None":
+    def _find_part(self, place: str | int | None) -> Loss | None:
         if parts := _libraries._parts(self._annotation, _libraries._renamed(self._class).get(str(place), place)):
             return self._other(parts[0])
         return None if self.has_fields and place not in (_codec.fields_of(self._class) or ()) else self._other(Any)

@@ -2,7 +2,7 @@
 
 from collections.abc import Callable, Sequence
 from datetime import datetime
-from typing import Any, TypeAlias, final
+from typing import Any, final
 
 __all__ = [
     "Channel",
@@ -27,7 +27,7 @@ __all__ = [
 ]
 __all__ += ["note_malformed", "save_cluster"]
 __all__ += ["next_log_record", "set_log_level", "skip_destructors_at_exit", "start", "wake_log_reader"]
-__all__ += ["Attempt", "Commit", "Connection", "Feed", "Lent", "Subscription", "check", "command", "note_fork", "park_at_exit"]
+__all__ += ["Attempt", "Commit", "Connection", "Feed", "Lent", "Subscription", "check", "command", "note_fork"]
 __all__ += ["note_contested", "note_unmatched", "postgres_elements", "postgres_interval"]
 __version__: str
 
@@ -49,7 +49,6 @@ def note_unmatched(count: int) -> None: ...
 def note_malformed(origin: str, reason: str | None) -> None: ...
 def command(launcher: Sequence[str], arguments: Sequence[str]) -> int: ...
 def note_fork() -> None: ...
-def park_at_exit() -> None: ...
 def close() -> None: ...
 def skip_destructors_at_exit() -> None: ...
 def set_log_level(level: int) -> None: ...
@@ -173,7 +172,7 @@ class Finder:
     def __new__(cls, fields: Sequence[str], is_model: bool, find: _Parse) -> Finder: ...
     def __call__(self, value: Any, /) -> Any: ...
 
-_Parse: TypeAlias = Callable[[Any], Any]
+type _Parse = Callable[[Any], Any]
 
 @final
 class Plan:

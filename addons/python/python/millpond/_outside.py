@@ -1,11 +1,9 @@
 """The operators of `DStream` that deal with the world outside the pipeline."""
 
-from __future__ import annotations
-
 import asyncio
 import inspect
 from collections.abc import Awaitable, Callable
-from typing import TYPE_CHECKING, Any, Generic, TypeVar, cast
+from typing import TYPE_CHECKING, Any, cast
 
 from millpond import _loops, _millpond
 from millpond._functions import checked
@@ -18,11 +16,6 @@ from millpond.inputs import Requests
 
 if TYPE_CHECKING:
     from millpond.streams import DStream
-
-T = TypeVar("T", covariant=True)
-K = TypeVar("K")
-R = TypeVar("R")
-A = TypeVar("A")
 
 
 class Calling(Stream):
@@ -70,8 +63,8 @@ class Calling(Stream):
         }
 
 
-class Outside(Calling, Generic[T]):
-    def map_async(
+class Outside[T](Calling):
+    def map_async[R, A](
         self, name: str, request: Callable[[T], R], call: Callable[[R], Awaitable[A]], calls: Calls | None = None
     ) -> DStream[tuple[T, A | CallFailed]]:
         """Awaits `call(request(record))` for each record, and returns the records in order, each with its answer.
@@ -85,11 +78,11 @@ class Outside(Calling, Generic[T]):
             "DStream[Any]", self._look_up("map_async", name, request, **self._calling(call, calls, lambda request: request))
         )
 
-    def map_recorded(self, name: str, request: Callable[[T], R], answer: Callable[[R], A]) -> DStream[tuple[T, A]]:
+    def map_recorded[R, A](self, name: str, request: Callable[[T], R], answer: Callable[[R], A]) -> DStream[tuple[T, A]]:
         """Like `map_async`, for a plain function that is called once for each distinct request."""
         return cast("DStream[Any]", self._look_up("map_recorded", name, request, function=checked(answer, "map_recorded")))
 
-    def call_after_commit(
+    def call_after_commit[K, R, A](
         self: Outside[tuple[K, R]],
         name: str,
         call: Callable[[Call[K, R]], Awaitable[A]],

@@ -33,11 +33,6 @@ Parse = Callable[[Any], Any]
 _DURATION = re.compile(r"([-+]?)P(?=.)(?:(\d+)W)?(?:(\d+)D)?(?:T(?=.)(?:(\d+)H)?(?:(\d+)M)?(?:(\d+)(?:[.,](\d+))?S)?)?")
 
 
-def _with_offset(text: str) -> str:
-    """Python 3.10 does not know the Z."""
-    return f"{text[:-1]}+00:00" if text.endswith("Z") else text
-
-
 def _duration_of(text: str) -> timedelta:
     """Reads ISO 8601 without years and months, which have no fixed length."""
     if not (found := _DURATION.fullmatch(text)):
@@ -60,7 +55,7 @@ _SCALARS: dict[Any, tuple[tuple[type, ...], Parse]] = {
     bytearray: ((list,), bytearray),
     datetime: ((str,), _millpond.datetime_of),
     date: ((str,), date.fromisoformat),
-    time: ((str,), lambda text: time.fromisoformat(_with_offset(text))),
+    time: ((str,), time.fromisoformat),
     timedelta: ((str,), _duration_of),
     UUID: ((str,), UUID),
 }
@@ -179,7 +174,7 @@ class Parser:
             return parse
         if origin is Annotated:
             return self._parser(arguments[0], where)
-        if origin in _types.UNIONS:
+        if origin is typing.Union:
             return self._union(annotation, where)
         if origin is Literal:
             return _literal(annotation, where)
@@ -218,7 +213,7 @@ class Parser:
         if cls is dict:
             parts = (int if arguments[:1] == (int,) else str, arguments[1] if arguments else Any)
             return self._map(dict.__class_getitem__(parts), where)
-        if cls in _types.UNIONS:
+        if cls is typing.Union:
             return self._union(annotation, where)
         if _has_own_validate(cls) or (library := _libraries.library_of(cls)) is None:
             return self._record(cls, where) if _types.is_record(cls) and not _has_own_validate(cls) else None
@@ -302,7 +297,7 @@ class Parser:
             except (TypeError, ValueError) as error:
                 try:
                     return int(name) if keys is int else key(json.loads(name))
-                except (TypeError, ValueError):
+                except TypeError, ValueError:
                     raise error from None
 
         finish: Any = cls if cls in (Counter, OrderedDict) else None
@@ -323,7 +318,7 @@ class Parser:
         cls, parsers = typing.get_origin(annotation) or annotation, {}
         self._classes.append((annotation, parsers))
         hints = _types.hints(cls) if self._flags.is_basic else _types.field_hints(annotation)
-        for name in (name for base in cls.__mro__ for name in getattr(base, "__annotations__", {}) if name not in hints):
+        for name in (name for base in cls.__mro__ for name in _types.annotations(base) if name not in hints):
             self.warnings.append(
                 f"the annotation of {cls.__name__}.{name} names something that its module lacks. Define it there"
             )
@@ -397,7 +392,7 @@ class Parser:
 
 def _is_optional(annotation: Any) -> bool:
     annotation = _types.unwrapped(annotation)
-    return typing.get_origin(annotation) in _types.UNIONS and type(None) in typing.get_args(annotation)
+    return typing.get_origin(annotation) is typing.Union and type(None) in typing.get_args(annotation)
 
 
 def _shape(annotation: Any) -> str:
@@ -406,7 +401,7 @@ def _shape(annotation: Any) -> str:
     cls = typing.get_origin(annotation) or annotation
     if cls is Annotated:
         return _shape(typing.get_args(annotation)[0])
-    if cls in _types.UNIONS:
+    if cls is typing.Union:
         shapes = {_shape(one) for one in _types.without_none(annotation)}
         return shapes.pop() if len(shapes) == 1 else "any"
     if cls in LISTS or cls in (bytes, bytearray):
@@ -481,7 +476,7 @@ def _only_sets(cls: Any, fields: list[str]) -> bool:
     is_plain = type(cls) is type and (is_tuple or (dataclasses.is_dataclass(cls) and cls.__new__ is object.__new__))
     if not is_plain or _has_code(cls) or tuple(fields) != _codec.fields_of(cls):
         return False
-    return is_tuple or sorted(inspect.signature(cls).parameters) == sorted(fields)
+    return is_tuple or sorted(_types.parameters(cls)) == sorted(fields)
 
 
 def _literal(annotation: Any, where: str) -> Parse:

@@ -29,8 +29,8 @@ class Node:
 
     operator: str
     arguments: dict[str, Any] = field(default_factory=dict)
-    input: "Node | None" = None
-    other: "Node | None" = None
+    input: Node | None = None
+    other: Node | None = None
     key_type: str | None = None
     """Set if the engine has the records as pairs, with keys of this type."""
     has_event_time: bool = False
@@ -43,7 +43,7 @@ class Node:
     """What such a node also tries on each result."""
     routes: tuple[_omitted.Route, ...] = ()
     """Set if its records can have Debezium's placeholders."""
-    more: "list[Node]" = field(default_factory=list)
+    more: list[Node] = field(default_factory=list)
     """The inputs of a query."""
     row_type: RowType | None = None
     has_declared_columns: bool = False
@@ -71,7 +71,7 @@ class Node:
             node = node.input
         return str(node.arguments.get("name", node.operator))
 
-    def origin(self) -> "Node":
+    def origin(self) -> Node:
         """Returns the node before the functions of single records that end here."""
         node = self
         while node.input is not None and node.operator in ("functions", "split_errors", "map_async", "map_recorded"):

@@ -6,7 +6,6 @@ import importlib
 import json
 import math
 import re
-import sys
 import typing
 from collections.abc import Mapping
 from datetime import date, datetime, time, timedelta
@@ -43,15 +42,6 @@ _BITS = range(1560, 1564)
 _MONEY = 790, 791
 
 
-def _of_iso(cls: type[time | datetime]) -> Parse:
-    """Python 3.10 needs six digits after the point, and the minutes of an offset."""
-
-    def padded(text: str) -> str:
-        return re.sub(r"[+-]\d\d$", r"\g<0>:00", re.sub(r"\.\d+", lambda fraction: fraction[0].ljust(7, "0"), text))
-
-    return cls.fromisoformat if sys.version_info >= (3, 11) else lambda text: cls.fromisoformat(padded(text))
-
-
 def _interval(text: str) -> timedelta:
     if (parts := _millpond.postgres_interval(text)) is None:
         raise ValueError("months and years have no fixed length")
@@ -62,8 +52,8 @@ _OF_TEXT: dict[type, Parse] = {
     bool: {"t": True, "f": False}.__getitem__,
     bytes: lambda text: bytes.fromhex(text.split("\\x")[1]),
     date: date.fromisoformat,
-    time: _of_iso(time),
-    datetime: _of_iso(datetime),
+    time: time.fromisoformat,
+    datetime: datetime.fromisoformat,
     timedelta: _interval,
 }
 
@@ -132,7 +122,7 @@ class _Column:
     def _fixed_duration(self, column: str, text: str) -> timedelta:
         try:
             return _interval(text)
-        except (ArithmeticError, ValueError):
+        except ArithmeticError, ValueError:
             if text.startswith("P"):
                 self._refuse_duration(column, "months or years have no fixed length. Annotate the field as str")
             raise
@@ -267,7 +257,7 @@ def patched(old: Any, columns: Mapping[str, Any], omitted: list[str]) -> Any:
     row = _maker(cls)({**columns, **_as_input(cls, kept)})
     # A validator must not change a value twice.
     twice = {column: getattr(row, name) for column, name in names.items()}
-    if any(map(_may_differ, twice.values(), kept.values())):
+    if any(map(_may_differ, twice.values(), kept.values(), strict=False)):
         again, from_columns = _maker(cls)({**columns, **_as_input(cls, twice)}), set(map(_fields(cls).get, columns))
         for name in _codec.fields_of(cls) or ():
             other = again if name in from_columns else old

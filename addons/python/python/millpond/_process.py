@@ -11,12 +11,9 @@ import traceback
 from collections.abc import Callable
 from concurrent.futures import Future, wait
 from types import TracebackType
-from typing import TypeVar
 
 from millpond import _millpond
 from millpond.errors import Error, ForkedError, _spelled
-
-T = TypeVar("T")
 
 # Python handles signals only between two steps of its main thread, so waits there are short.
 SLICE_SECONDS = 0.1
@@ -35,7 +32,6 @@ def is_forked() -> bool:
 
 def enter() -> None:
     """Called before a thread uses the native module."""
-    _millpond.park_at_exit()
     if is_forked():
         raise ForkedError(
             "this process was forked after Millpond had started, and has none of its threads. Fork first, "
@@ -95,7 +91,7 @@ def _end(forwarder: threading.Thread) -> None:
     for run in list(runs.values()):
         try:
             run.stop(False)
-        except (Error, KeyboardInterrupt, SystemExit):
+        except Error, KeyboardInterrupt, SystemExit:
             # A function hangs, and its task still uses the database.
             _millpond.skip_destructors_at_exit()
     _millpond.close()
@@ -117,7 +113,7 @@ def exit_with_codes() -> None:
     sys.excepthook = show_and_exit
 
 
-def in_background(call: Callable[[], T]) -> Future[T]:
+def in_background[T](call: Callable[[], T]) -> Future[T]:
     """Unlike the threads of an executor, this one does not keep the process alive."""
     future: Future[T] = Future()
     future.set_running_or_notify_cancel()
@@ -132,18 +128,18 @@ def in_background(call: Callable[[], T]) -> Future[T]:
     try:
         threading.Thread(target=run, name="millpond-wait", daemon=True).start()
     except RuntimeError:
-        # Python 3.12 starts no threads in `atexit`.
+        # Python starts no threads in `atexit`.
         run()
     return future
 
 
-def result_of(future: Future[T]) -> T:
+def result_of[T](future: Future[T]) -> T:
     """Waits so that Ctrl-C ends the wait."""
     while not wait([future], SLICE_SECONDS).done:
         pass
     return future.result()
 
 
-def interruptibly(call: Callable[[], T]) -> T:
+def interruptibly[T](call: Callable[[], T]) -> T:
     enter()
     return result_of(in_background(call))

@@ -57,7 +57,7 @@ def options_of(annotation: Any) -> list[Any]:
     origin, arguments = typing.get_origin(annotation), typing.get_args(annotation)
     if origin is Annotated:
         return options_of(arguments[0])
-    return [option for one in arguments for option in options_of(one)] if origin in _types.UNIONS else [annotation]
+    return [option for one in arguments for option in options_of(one)] if origin is typing.Union else [annotation]
 
 
 def _field(name: str, annotation: Any, has_default: bool = False) -> Field:

@@ -2,7 +2,6 @@
 
 import enum
 import functools
-import inspect
 import typing
 from collections.abc import Mapping
 from datetime import date, datetime, time, timedelta
@@ -85,7 +84,7 @@ def _with_defaults(cls: Any, fields: list[Field]) -> list[Field]:
     constants = (str, int, float, bytes, Decimal, enum.Enum, date, time, timedelta, UUID)
     defaults: dict[str, Field] = {
         name: (_millpond.encode(one.default).decode("latin-1"), "", [])
-        for name, one in inspect.signature(cls).parameters.items()
+        for name, one in _types.parameters(cls).items()
         if isinstance(one.default, constants) and not _codec.is_unset(type(one.default))
     }
     return [(one[0], "default", [one, defaults[one[0]]]) if one[0] in defaults else one for one in fields]

@@ -4,7 +4,7 @@ import enum
 import operator
 import typing
 from collections.abc import Callable, Mapping
-from datetime import datetime, time, timezone
+from datetime import UTC, datetime, time
 from decimal import Decimal
 from typing import Any
 from uuid import UUID
@@ -30,7 +30,7 @@ _CONVERSIONS: dict[tuple[str, str], Parse] = {
     ("whole_decimal", "int64"): int,
     ("uuid", "text"): _same,
     ("local_timestamp", "timestamp"): _same,
-    ("date", "timestamp"): lambda day: datetime.combine(day, time(), timezone.utc),
+    ("date", "timestamp"): lambda day: datetime.combine(day, time(), UTC),
 }
 
 

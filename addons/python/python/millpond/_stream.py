@@ -3,14 +3,12 @@
 import base64
 import re
 from collections.abc import Callable, Mapping
-from typing import Any, NoReturn, TypeVar
+from typing import Any, NoReturn
 
 from millpond import _functions, _millpond
 from millpond._plan import Node, Plan, RowType
 from millpond.connectors import Sink
 from millpond.errors import Failed
-
-_S = TypeVar("_S", bound="Stream")
 
 _KAFKA_LIMIT_BYTES = 1_000_000
 _FROM_PYSPARK = {"foreach_r_d_d": "for_each_batch", "pprint": "print", "save_as_text_files": "sink"}
@@ -38,7 +36,9 @@ class Stream:
     def __repr__(self) -> str:
         return f"<{type(self).__name__} of {self._node.arguments.get('name', self._node.operator)}>"
 
-    def with_columns(self: _S, row_type: object, *, key_type: object = None, column_types: Mapping[str, str] | None = None) -> _S:
+    def with_columns[S: Stream](
+        self: S, row_type: object, *, key_type: object = None, column_types: Mapping[str, str] | None = None
+    ) -> S:
         """Declares the columns that SQL sees: a class with annotations, a dict such as `{"id": int}`, or another annotation.
 
         It is not needed after a source with a type, or after a `map` whose result is annotated. `key_type` gives a `Table` columns for

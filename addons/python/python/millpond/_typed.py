@@ -74,7 +74,7 @@ class Values(_parse.Parser):
         self._current = threading.local()
         self._members: dict[Any, Parse] = {}
         super().__init__(annotation, flags=flags)
-        plain = _types.without_none(annotation) if typing.get_origin(annotation) in _types.UNIONS else [annotation]
+        plain = _types.without_none(annotation) if typing.get_origin(annotation) is typing.Union else [annotation]
         self.format = "text" if list(plain) == [str] else "bytes" if list(plain) == [bytes] else "json"
 
     @property
@@ -173,7 +173,7 @@ class Values(_parse.Parser):
     def _of_library(self, annotation: Any, where: str) -> Parse | None:
         name = _libraries.library_of(annotation)
         # The library would not see the name of a record.
-        if typing.get_origin(annotation) in _types.UNIONS:
+        if typing.get_origin(annotation) is typing.Union:
             return None
         if (of_json := super()._of_library(annotation, where)) is None:
             return None

@@ -1,5 +1,6 @@
 """Reads annotations, durations and times."""
 
+import annotationlib
 import contextlib
 import dataclasses
 import enum
@@ -10,7 +11,7 @@ import operator
 import sys
 import types
 import typing
-from collections.abc import Callable
+from collections.abc import Callable, Mapping
 from datetime import datetime, timedelta
 from typing import Any
 
@@ -19,9 +20,8 @@ from millpond import _codec
 Duration = float | timedelta
 """Seconds, or a `timedelta`."""
 
-UNIONS = (typing.Union, types.UnionType)
 _EPOCH, _MILLISECOND = datetime.fromisoformat("1970-01-01T00:00+00:00"), timedelta(milliseconds=1)
-# By name, because `typing_extensions` has its own, and Python 3.10 lacks some.
+# By name, because `typing_extensions` has its own.
 _QUALIFIERS = ("Final", "Required", "NotRequired", "ReadOnly")
 
 
@@ -57,6 +57,15 @@ def epoch_ms(moment: datetime | int) -> int:
     return int(moment)
 
 
+def annotations(annotated: Any) -> dict[str, Any]:
+    """Returns the annotations as they are written. They may name what exists only for a type checker."""
+    return annotationlib.get_annotations(annotated, format=annotationlib.Format.FORWARDREF)
+
+
+def parameters(function: Callable[..., Any]) -> Mapping[str, inspect.Parameter]:
+    return inspect.signature(function, annotation_format=annotationlib.Format.FORWARDREF).parameters
+
+
 def hints(annotated: Any, include_extras: bool = False) -> dict[str, Any]:
     """Returns the annotations of a function or a class, without those that cannot be resolved."""
     try:
@@ -66,7 +75,7 @@ def hints(annotated: Any, include_extras: bool = False) -> dict[str, Any]:
     except NameError:
         found: dict[str, Any] = {}
         scope = getattr(sys.modules.get(annotated.__module__), "__dict__", {})
-        for name, annotation in getattr(annotated, "__annotations__", {}).items():
+        for name, annotation in annotations(annotated).items():
             with contextlib.suppress(NameError):
                 alone = types.SimpleNamespace(__annotations__={name: annotation})
                 found |= typing.get_type_hints(alone, scope, include_extras=include_extras)
@@ -76,7 +85,7 @@ def hints(annotated: Any, include_extras: bool = False) -> dict[str, Any]:
 def parameter(function: Callable[..., Any], position: int) -> Any:
     """Returns the annotation of a parameter, or None."""
     found = hints(function)
-    names = list(inspect.signature(function).parameters) if found else []
+    names = list(parameters(function)) if found else []
     return found.get(names[position]) if position < len(names) else None
 
 
@@ -158,7 +167,7 @@ def field_hints(annotation: Any) -> dict[str, Any]:
     """Returns the annotations of a class, with the arguments that it and its generic bases have been given."""
     cls = typing.get_origin(annotation) or annotation
     found = hints(cls, include_extras=True)
-    own = () if is_typed_dict(cls) else getattr(cls, "__annotations__", ())
+    own = () if is_typed_dict(cls) else annotations(cls)
     for base in reversed(vars(cls).get("__orig_bases__", cls.__bases__)):
         if isinstance(typing.get_origin(base) or base, type):
             found |= {name: one for name, one in field_hints(base).items() if name not in own}

@@ -134,7 +134,7 @@ def _files_of(name: str) -> Iterator[tuple[str, str, str]]:
         return
     try:
         spec = importlib.util.find_spec(package)
-    except (ImportError, ValueError):
+    except ImportError, ValueError:
         return
     if spec is None:
         return

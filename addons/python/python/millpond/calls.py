@@ -1,12 +1,8 @@
 """The settings and results of `DStream.map_async` and `DStream.call_after_commit`."""
 
 from dataclasses import dataclass
-from typing import Generic, TypeVar
 
 from millpond._types import Duration
-
-K = TypeVar("K")
-R = TypeVar("R")
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -44,7 +40,7 @@ class CallFailed:
 
 
 @dataclass(frozen=True)
-class Call(Generic[K, R]):
+class Call[K, R]:
     """A request of `call_after_commit`."""
 
     id: str

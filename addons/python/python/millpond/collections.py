@@ -1,7 +1,5 @@
 """`Map`, `SortedMap` and `List`: what `DStream.map_with_collection` keeps for each key. They can be larger than memory."""
 
-from __future__ import annotations
-
 import copy
 import gc
 import sys
@@ -10,15 +8,12 @@ from collections.abc import Callable, Iterator, MutableMapping, MutableSequence
 from datetime import date, datetime, timedelta
 from decimal import Decimal
 from enum import Enum
-from typing import Any, TypeVar, cast, overload
+from typing import Any, cast, overload
 from uuid import UUID
 
 from millpond import _millpond
 from millpond._order import check_order, has_class, ordered
 from millpond._types import epoch_ms
-
-E = TypeVar("E")
-V = TypeVar("V")
 
 _IMMUTABLE = {type(None), bool, int, float, str, bytes, Decimal, UUID, date, datetime, timedelta}
 _WATCHED = 1000
@@ -90,7 +85,7 @@ class Collection:
                 self._watched[place] = value, now
 
 
-class Map(Collection, MutableMapping[E, V]):
+class Map[E, V](Collection, MutableMapping[E, V]):
     """Like a dict. Keys are numbers, texts, bytes, UUIDs, dates, times, enums, None, or tuples or frozen dataclasses of these."""
 
     _has_checked_others = False
@@ -176,7 +171,7 @@ class Map(Collection, MutableMapping[E, V]):
         return map(key_at, positions)
 
 
-class SortedMap(Map[E, V]):
+class SortedMap[E, V](Map[E, V]):
     """Like `Map`, in the order of its keys."""
 
     def rank(self, key: E) -> int:
@@ -206,7 +201,7 @@ class SortedMap(Map[E, V]):
         return ((key, self[key]) for key in self._keys(ranks[::-1] if reverse else ranks))
 
 
-class List(Collection, MutableSequence[V]):
+class List[V](Collection, MutableSequence[V]):
     """Like a list, but a change is cheap at any position."""
 
     def _position(self, index: Any) -> int:

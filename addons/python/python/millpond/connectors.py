@@ -1,7 +1,5 @@
 """Sources and sinks for files, object stores, sockets and Postgres. Those for Kafka are in `millpond.kafka`."""
 
-from __future__ import annotations
-
 import os
 import re
 from collections.abc import Callable, Mapping, Sequence
@@ -10,7 +8,7 @@ from typing import TYPE_CHECKING, Any, Literal, TypedDict
 from millpond._types import Duration, milliseconds
 
 if TYPE_CHECKING:
-    from typing_extensions import Unpack
+    from typing import Unpack
 
     from millpond.kafka import KafkaTopic
 

@@ -9,7 +9,7 @@ import threading
 from collections.abc import Callable, Sequence
 from concurrent.futures import Future
 from queue import SimpleQueue
-from typing import Any, Literal, TypeVar, get_args, overload
+from typing import Any, Literal, get_args, overload
 
 from millpond import (
     _codec,
@@ -41,8 +41,6 @@ from millpond.running import Running
 from millpond.streams import DStream
 from millpond.tables import Table, stamped
 from millpond.views import View
-
-T = TypeVar("T")
 
 _ONE_SOURCE = "a Channel can feed only one source at a time. Read its stream twice, or make a second Channel"
 _FORMATS: dict[Any, str] = {str: "text", bytes: "bytes", KafkaRecord: "kafka"}
@@ -148,15 +146,15 @@ class StreamingContext:
         }
 
     @overload
-    def source(self, name: str, source: Channel[T] | Queue[T] | OwnSource[T]) -> DStream[T]: ...  # type: ignore[overload-overlap]
+    def source[T](self, name: str, source: Channel[T] | Queue[T] | OwnSource[T]) -> DStream[T]: ...  # type: ignore[overload-overlap]
     @overload
-    def source(self, name: str, source: Requests[T, Any]) -> DStream[tuple[str, T]]: ...  # type: ignore[overload-overlap]
+    def source[T](self, name: str, source: Requests[T, Any]) -> DStream[tuple[str, T]]: ...  # type: ignore[overload-overlap]
     @overload
     def source(self, name: str, source: CoPartitioned) -> DStream[tuple[str, str]]: ...  # type: ignore[overload-overlap]
     @overload
-    def source(self, name: str, source: CoPartitioned, record_type: type[T]) -> DStream[tuple[str, T]]: ...
+    def source[T](self, name: str, source: CoPartitioned, record_type: type[T]) -> DStream[tuple[str, T]]: ...
     @overload
-    def source(self, name: str, source: PostgresSource, record_type: type[T]) -> DStream[Change[T]]: ...
+    def source[T](self, name: str, source: PostgresSource, record_type: type[T]) -> DStream[Change[T]]: ...
     @overload
     def source(self, name: str, source: PostgresSource, record_type: object = dict) -> DStream[Change[Any]]: ...  # type: ignore[overload-overlap]
     @overload
@@ -164,7 +162,7 @@ class StreamingContext:
     @overload
     def source(self, name: str, source: Source) -> DStream[str]: ...
     @overload
-    def source(self, name: str, source: Source, record_type: type[T]) -> DStream[T]: ...
+    def source[T](self, name: str, source: Source, record_type: type[T]) -> DStream[T]: ...
     @overload
     def source(self, name: str, source: Source, record_type: object) -> DStream[Any]: ...
     def source(self, name: str, source: Source, record_type: Any = str) -> DStream[Any]:
@@ -218,7 +216,7 @@ class StreamingContext:
         parsed.routes = (route,) if route else ()
         return DStream(self._plan, parsed)
 
-    def table(
+    def table[T](
         self, name: str, source: KafkaSource | Keyed | PostgresSource | Channel[Any] | Queue[Any], row_type: type[T]
     ) -> Table[Any, T]:
         """Reads a compacted topic, and keeps the newest row of each key as the state `NAME.table`. A tombstone removes its row.
@@ -250,7 +248,7 @@ class StreamingContext:
         return rows
 
     @overload
-    def sql(self, name: str, query: str, row_type: type[T], **inputs: Stream) -> View[T]: ...
+    def sql[T](self, name: str, query: str, row_type: type[T], **inputs: Stream) -> View[T]: ...
     @overload
     def sql(self, name: str, query: str, row_type: object = dict, **inputs: Stream) -> View[Any]: ...
     def sql(self, name: str, query: str, row_type: object = dict, **inputs: Stream) -> View[Any]:

@@ -1,9 +1,7 @@
 """Event time: windows, joins and timers that go by the times in the records."""
 
-from __future__ import annotations
-
 from collections.abc import Awaitable, Callable, Iterable
-from typing import Any, Generic, Literal, NamedTuple, TypeVar, cast, overload
+from typing import Any, Literal, NamedTuple, cast, overload
 from zoneinfo import ZoneInfo
 
 from millpond import _functions
@@ -19,13 +17,6 @@ from millpond.collections import Collection
 from millpond.connectors import Sink
 from millpond.streams import DStream, Reduce, as_events
 from millpond.tables import LatestRows, Table
-
-T = TypeVar("T", covariant=True)
-U = TypeVar("U")
-K = TypeVar("K")
-V = TypeVar("V")
-W = TypeVar("W")
-S = TypeVar("S")
 
 
 class Window(NamedTuple):
@@ -61,7 +52,7 @@ def edits_of(pair: tuple[Any, Any]) -> list[tuple[Any, Any]]:
     return [*(((key[0], window), None) for window in value.replaces), (key, value.value)]
 
 
-class EventStream(Calling, Generic[T]):
+class EventStream[T](Calling):
     """A stream whose records have a time: see `DStream.event_time`. It can have several readers.
 
     Operators drop and count late records, unless an output reads them from `split_late`.
@@ -77,11 +68,11 @@ class EventStream(Calling, Generic[T]):
         node = Node(operator, arguments, self._node, other._node if other else None, has_event_time=True, has_state=has_state)
         return self._of(self._plan.add(node))
 
-    def map(self, function: Callable[[T], U]) -> EventStream[U]:
+    def map[U](self, function: Callable[[T], U]) -> EventStream[U]:
         """Replaces each record by the result of a function, which keeps its time."""
         return self._of(self._step("map", function))
 
-    def flat_map(self, function: Callable[[T], Iterable[U]]) -> EventStream[U]:
+    def flat_map[U](self, function: Callable[[T], Iterable[U]]) -> EventStream[U]:
         """Replaces each record by the records that a function returns, which all have its time."""
         return self._of(self._step("flat_map", function))
 
@@ -89,12 +80,12 @@ class EventStream(Calling, Generic[T]):
         """Keeps the records for which a function returns something true."""
         return self._of(self._step("filter", function))
 
-    def key_by(self, function: Callable[[T], K]) -> EventStream[tuple[K, T]]:
+    def key_by[K](self, function: Callable[[T], K]) -> EventStream[tuple[K, T]]:
         """Makes each record the value of the key that a function returns for it."""
         checked(function, "key_by")
         return self.map(lambda record: (function(record), record))
 
-    def map_values(self: EventStream[tuple[K, V]], function: Callable[[V], U]) -> EventStream[tuple[K, U]]:
+    def map_values[K, V, U](self: EventStream[tuple[K, V]], function: Callable[[V], U]) -> EventStream[tuple[K, U]]:
         """Replaces the value of each pair."""
         return self._of(self._step("map_values", function))
 
@@ -102,19 +93,19 @@ class EventStream(Calling, Generic[T]):
         """Returns each record after its time, in milliseconds since 1970."""
         return self._then("with_time")
 
-    def union(self, other: EventStream[U]) -> EventStream[T | U]:
+    def union[U](self, other: EventStream[U]) -> EventStream[T | U]:
         """Returns the records of both streams. The watermark is the older of the two."""
         return self._then("union", other)
 
-    def tumbling(self: EventStream[tuple[K, V]], size: Duration) -> Windowed[K, V]:
+    def tumbling[K, V](self: EventStream[tuple[K, V]], size: Duration) -> Windowed[K, V]:
         """Puts each pair into one window of this size. Windows begin at multiples of it."""
         return self.sliding(size, size)
 
-    def sliding(self: EventStream[tuple[K, V]], size: Duration, slide: Duration) -> Windowed[K, V]:
+    def sliding[K, V](self: EventStream[tuple[K, V]], size: Duration, slide: Duration) -> Windowed[K, V]:
         """Puts each pair into all windows of this size that begin at a multiple of `slide`."""
         return Windowed(self, {"size": milliseconds(size, "size"), "slide": milliseconds(slide, "slide")})
 
-    def calendar(
+    def calendar[K, V](
         self: EventStream[tuple[K, V]], period: Literal["day", "week", "week_from_sunday", "month"], zone: str | ZoneInfo
     ) -> Windowed[K, V]:
         """Puts each pair into its day, week or month in a time zone, such as "Europe/Berlin". A "week" begins on Monday."""
@@ -122,11 +113,11 @@ class EventStream(Calling, Generic[T]):
             raise ValueError(f"period must be 'day', 'week', 'week_from_sunday' or 'month', but it is {period!r}")
         return Windowed(self, {"period": period, "zone": str(zone)})
 
-    def session(self: EventStream[tuple[K, V]], gap: Duration) -> Windowed[K, V]:
+    def session[K, V](self: EventStream[tuple[K, V]], gap: Duration) -> Windowed[K, V]:
         """Puts the pairs of a key into one window until there is none for `gap`."""
         return Windowed(self, {"gap": milliseconds(gap, "gap")})
 
-    def join_between(
+    def join_between[K, V, W](
         self: EventStream[tuple[K, V]], name: str, other: EventStream[tuple[K, W]], *, before: Duration, after: Duration
     ) -> EventStream[tuple[K, tuple[V, W]]]:
         """Pairs each value with those of its key in the other stream that are at most `before` earlier and `after` later."""
@@ -134,7 +125,7 @@ class EventStream(Calling, Generic[T]):
             "join_between", other, name=name, before=milliseconds(before, "before"), after=milliseconds(after, "after")
         )
 
-    def left_join_between(
+    def left_join_between[K, V, W](
         self: EventStream[tuple[K, V]], name: str, other: EventStream[tuple[K, W]], *, before: Duration, after: Duration
     ) -> EventStream[tuple[K, tuple[V, W | None]]]:
         """Like `join_between`, and pairs a value with None once the watermark shows that it has no partner."""
@@ -147,11 +138,13 @@ class EventStream(Calling, Generic[T]):
             keeps_left=True,
         )
 
-    def join_table(self: EventStream[tuple[K, V]], table: Table[K, W] | LatestRows[K, W]) -> EventStream[tuple[K, tuple[V, W]]]:
+    def join_table[K, V, W](
+        self: EventStream[tuple[K, V]], table: Table[K, W] | LatestRows[K, W]
+    ) -> EventStream[tuple[K, tuple[V, W]]]:
         """Like `left_join_table`, but drops the values without a row."""
         return self._join_table(table, keeps_left=False)
 
-    def left_join_table(
+    def left_join_table[K, V, W](
         self: EventStream[tuple[K, V]], table: Table[K, W] | LatestRows[K, W]
     ) -> EventStream[tuple[K, tuple[V, W | None]]]:
         """Pairs each value with the row that a `versioned` table had at its time, or with None. In a cluster, `shuffle` first.
@@ -179,30 +172,30 @@ class EventStream(Calling, Generic[T]):
         """Gives the stream a name, under which a `join_table` is stored."""
         return self._then("named", name=name)
 
-    def to_table(self: EventStream[tuple[K, Any]], name: str) -> Table[K, Any]:
+    def to_table[K](self: EventStream[tuple[K, Any]], name: str) -> Table[K, Any]:
         """Like `DStream.to_table`. Of a `Revision` it keeps the value, and removes the sessions that it replaces."""
         edits = self.into_stream().flat_map(edits_of)
         # It leaves no result out, as another `flat_map` could.
         edits._node.arguments["counts_as"] = "map"
         return edits.to_table(name)
 
-    def map_async(
+    def map_async[U, W](
         self, name: str, request: Callable[[T], U], call: Callable[[U], Awaitable[W]], calls: Calls | None = None
     ) -> EventStream[tuple[T, W | CallFailed]]:
         """Like `DStream.map_async`. The records keep their times."""
         return cast("EventStream[Any]", self._look_up("map_async", name, request, **self._calling(call, calls, lambda one: one)))
 
-    def map_recorded(self, name: str, request: Callable[[T], U], answer: Callable[[U], W]) -> EventStream[tuple[T, W]]:
+    def map_recorded[U, W](self, name: str, request: Callable[[T], U], answer: Callable[[U], W]) -> EventStream[tuple[T, W]]:
         """Like `DStream.map_recorded`. The records keep their times."""
         return cast("EventStream[Any]", self._look_up("map_recorded", name, request, function=checked(answer, "map_recorded")))
 
-    def map_with_collection(
+    def map_with_collection[K, V](
         self: EventStream[tuple[K, V]], name: str, kind: type[Collection], function: Callable[[K, V, Any], Any]
     ) -> EventStream[Any]:
         """Like `DStream.map_with_collection`, in the order of the times. `time_ms` and the expiry of entries are event times."""
         return self._then("collection", name=name, **lending(kind, function))
 
-    def in_time_order(self: EventStream[tuple[K, V]], name: str) -> EventStream[tuple[K, V]]:
+    def in_time_order[K, V](self: EventStream[tuple[K, V]], name: str) -> EventStream[tuple[K, V]]:
         """Holds pairs back until the watermark has passed them, and returns those of each key in the order of their times."""
         return self._then("in_time_order", name=name)
 
@@ -212,7 +205,7 @@ class EventStream(Calling, Generic[T]):
         pairs = pairs.shuffle(f"{name}-keys") if self._plan.is_shared else pairs
         return pairs._then("drop_duplicates_within", name=name, length=milliseconds(length, "length"))
 
-    def map_with_state(
+    def map_with_state[K, V, S, U](
         self: EventStream[tuple[K, V]], name: str, function: Callable[[K, V | None, State[S]], U | None]
     ) -> EventStream[U]:
         """Calls `function(key, value, state)` for each record and each timer, and returns the results that are not None."""
@@ -253,7 +246,7 @@ class EventStream(Calling, Generic[T]):
         self._plan.nodes.insert(self._plan.nodes.index(self._node) + 1, late)
         return self, DStream(self._plan, late)
 
-    def shuffle(self: EventStream[tuple[K, V]], name: str) -> EventStream[tuple[K, V]]:
+    def shuffle[K, V](self: EventStream[tuple[K, V]], name: str) -> EventStream[tuple[K, V]]:
         """Like `DStream.shuffle`, but `filter` may follow too. Times and watermarks travel along."""
         return self._then("shuffle", name=name)
 
@@ -280,7 +273,7 @@ class EventStream(Calling, Generic[T]):
         self._sink(name, sink, key, value)
 
 
-class Windowed(Generic[K, V]):
+class Windowed[K, V]:
     """Pairs in windows of event time."""
 
     def __init__(self, pairs: EventStream[tuple[K, V]], arguments: dict[str, Any]) -> None:
@@ -326,7 +319,7 @@ class Windowed(Generic[K, V]):
         return Revised(self._pairs, self._arguments).allowed_lateness(lateness)
 
 
-class Revised(Generic[K, V]):
+class Revised[K, V]:
     """Windows that can have several results. Each is a `Revision` that replaces the one before."""
 
     def __init__(self, pairs: EventStream[tuple[K, V]], arguments: dict[str, Any]) -> None:

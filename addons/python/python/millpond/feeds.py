@@ -1,15 +1,12 @@
 """`Feed`: committed records for the service that runs the pipeline."""
 
 from collections import deque
-from typing import Generic, TypeVar
 
 from millpond import _loops, _millpond, _process
 from millpond.errors import Lagged
 
-T = TypeVar("T")
 
-
-class Subscription(Generic[T]):
+class Subscription[T]:
     """The records of a `Feed`, for one `async for` or `for`. The loop ends when the application stops.
 
     It raises `Lagged` where records are missing. Another loop then continues with the later ones.
@@ -19,10 +16,10 @@ class Subscription(Generic[T]):
         self._native, self._missed = native, 0
         self._records: deque[T] = deque()
 
-    def __aiter__(self) -> "Subscription[T]":
+    def __aiter__(self) -> Subscription[T]:
         return self
 
-    def __iter__(self) -> "Subscription[T]":
+    def __iter__(self) -> Subscription[T]:
         return self
 
     async def __anext__(self) -> T:
@@ -42,7 +39,7 @@ class Subscription(Generic[T]):
         raise end
 
 
-class Feed(Generic[T]):
+class Feed[T]:
     """The committed records of a stream, for any number of subscribers in this process. Connect it with `DStream.publish`.
 
     A subscriber gets a record at most once, and none of a replay. If it has more than `capacity` unread records when a batch commits, it

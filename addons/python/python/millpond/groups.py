@@ -1,11 +1,9 @@
 """`Grouped`: aggregates over the groups of a table, from its rows with weights."""
 
-from __future__ import annotations
-
 import copy
 import itertools
 from collections.abc import Callable
-from typing import TYPE_CHECKING, Any, Generic, TypeVar
+from typing import TYPE_CHECKING, Any
 
 from millpond import _sums
 from millpond._functions import checked
@@ -15,9 +13,6 @@ if TYPE_CHECKING:
     from millpond.streams import DStream
     from millpond.tables import Table
 
-G = TypeVar("G")
-V = TypeVar("V")
-A = TypeVar("A")
 
 NEVER_ADDED = (
     "a row leaves a group that it has never entered, so the function that groups the rows has changed, or is not deterministic. "
@@ -25,7 +20,7 @@ NEVER_ADDED = (
 )
 
 
-class Grouped(Generic[G, V]):
+class Grouped[G, V]:
     """The values of a table's rows by group: see `Table.group_by`.
 
     Each method returns a table with a row for each group that has rows, unless its result is None. Except in `count` and `aggregate`,
@@ -43,7 +38,7 @@ class Grouped(Generic[G, V]):
         """Adds up integers, decimals or floats exactly, so a value that leaves has no trace."""
         return self._fold(name, "sums", _sums.zero, _sums.add, _sums.result)
 
-    def aggregate(self, name: str, zero: A, add: Callable[[A, V], A], subtract: Callable[[A, V], A]) -> Table[G, A]:
+    def aggregate[A](self, name: str, zero: A, add: Callable[[A, V], A], subtract: Callable[[A, V], A]) -> Table[G, A]:
         """Computes an aggregate of your own. `subtract` must undo `add`, and the order of the values must not matter."""
         functions = {1: checked(add, "aggregate"), -1: checked(subtract, "aggregate")}
         return self._fold(

@@ -1,18 +1,15 @@
 """Sources that the program feeds itself."""
 
 from collections.abc import Iterable
-from typing import Any, Generic, TypeVar, cast
+from typing import Any, cast
 
 from millpond import _batches, _loops, _millpond, _process
 from millpond._types import Duration, milliseconds, wait_ms
 from millpond.connectors import Source
 from millpond.kafka import KafkaTopic
 
-T = TypeVar("T")
-A = TypeVar("A")
 
-
-class Channel(Source, Generic[T]):
+class Channel[T](Source):
     """Records that the service pushes, from any thread or task. A push returns when its record survives a crash.
 
     Pushes that wait together share one write to the disk. In a cluster they go `through` a Kafka topic instead.
@@ -60,7 +57,7 @@ class Channel(Source, Generic[T]):
         return self._native.push(record, once, id)
 
 
-class Requests(Source, Generic[T, A]):
+class Requests[T, A](Source):
     """Requests that the service asks, from any thread or task. Their stream has pairs of id and request, and ends with `DStream.answer`.
 
     For at least `id_retention`, only the first request with an id counts. All others get its answer, also after a crash.
@@ -94,7 +91,7 @@ class Requests(Source, Generic[T, A]):
         return self._native.ask(id, request, wait_ms(timeout))
 
 
-class Queue(Source, Generic[T]):
+class Queue[T](Source):
     """Batches in memory, one for each batch interval, like Spark's `queueStream`. For experiments and measurements.
 
     It keeps all that was pushed, and loses it with the process. The console counts up to 1,024 of its records as one.

@@ -104,7 +104,7 @@ class KafkaSource(Source):
             "discovery_interval": milliseconds(discovery_interval, "discovery_interval"),
         }
 
-    def co_partitioned(self) -> "CoPartitioned":
+    def co_partitioned(self) -> CoPartitioned:
         """Returns a source of pairs: each record's key, as `str`, and its value. In a `Cluster`, they need no `shuffle`.
 
         With several tasks, the number of partitions must be a multiple of the number of tasks, and producers must partition by
@@ -112,11 +112,11 @@ class KafkaSource(Source):
         """
         return CoPartitioned(self)
 
-    def records(self, key_type: object = str) -> "Keyed":
+    def records(self, key_type: object = str) -> Keyed:
         """Returns a source of `KafkaInput`, tombstones included. A key is read like a value; with a registry, it need not have a schema."""
         return Keyed(self._arguments | {"key_type": key_type})
 
-    def debezium(self, key_type: object = object) -> "Keyed":
+    def debezium(self, key_type: object = object) -> Keyed:
         """Returns a source of pairs from Debezium's envelopes: the primary key, and the row or None. Several columns are a tuple."""
         if self._arguments["reader_schema"]:
             raise TypeError("Debezium's envelopes take no reader_schema. Give the class of the rows defaults instead")
@@ -184,7 +184,7 @@ class KafkaSink(Sink):
             "offsets_group": offsets_group,
         }
 
-    def at_least_once(self) -> "KafkaSink":
+    def at_least_once(self) -> KafkaSink:
         """Returns this sink without transactions. After a crash, readers see the output since the last checkpoint again."""
         sink = copy.copy(self)
         sink._arguments = self._arguments | {"at_least_once": True}

@@ -10,18 +10,13 @@ An `int` for a timestamp counts milliseconds, and a `timedelta` is stored as mic
 its names in a column of text. A decimal is rounded to the scale of its column.
 """
 
-from __future__ import annotations
-
 import os
 from collections.abc import Mapping, Sequence
-from typing import TYPE_CHECKING, Any, TypedDict
+from typing import Any, TypedDict, Unpack
 
 from millpond._columns import SinkColumns
 from millpond._types import Duration, milliseconds
 from millpond.connectors import Path, Settings, Sink, as_list, as_texts, positive
-
-if TYPE_CHECKING:
-    from typing_extensions import Unpack
 
 RowType = type | Mapping[str, object]
 

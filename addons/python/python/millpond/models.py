@@ -4,7 +4,7 @@ import os
 import pathlib
 import threading
 from collections.abc import Callable, Sequence
-from typing import Any, Generic, TypeVar
+from typing import Any
 
 from millpond import _millpond
 from millpond._functions import checked
@@ -12,13 +12,12 @@ from millpond.connectors import as_list
 from millpond.errors import ConfigurationError
 from millpond.kafka import KafkaTopic
 
-M = TypeVar("M")
 File = bytes | str | os.PathLike[str]
 # The one in use, one that is on its way, and those of tasks that are behind.
 _LOADED_LIMIT = 4
 
 
-class Versioned(Generic[M]):
+class Versioned[M]:
     """What `load` has returned, as `model`, and the hash of its file as `version`. Other attributes are those of the model."""
 
     def __init__(self, model: M, version: str) -> None:
@@ -28,7 +27,7 @@ class Versioned(Generic[M]):
         return getattr(object.__getattribute__(self, "model"), name)
 
 
-class Deploy(Generic[M]):
+class Deploy[M]:
     """A model for `map` and `map_batches`. All records of a batch get the same version.
 
     `file` is a path or the bytes of the model that is used until the first `replace`. `load` makes a model of such bytes, and refuses

@@ -2,18 +2,16 @@
 
 from collections.abc import Callable
 from dataclasses import dataclass
-from typing import Any, Generic, Protocol, TypeVar
+from typing import Any, Protocol
 
 from millpond import _connected
 from millpond._connected import AWAY, Connected, Exceptions
 from millpond._types import Duration, milliseconds
 from millpond.connectors import Sink
 
-T = TypeVar("T")
-
 
 @dataclass(frozen=True)
-class Transaction(Generic[T]):
+class Transaction[T]:
     """What a `TransactionalStore` commits all at once, or not at all."""
 
     key: str

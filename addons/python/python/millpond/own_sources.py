@@ -5,29 +5,23 @@ A type in `source()` checks and converts them. An object of that type stays as i
 After a `RetryError` or an exception in `retry_on`, a source connects again. Any other exception stops the application.
 """
 
-from __future__ import annotations
-
 import itertools
 from collections.abc import Callable, Generator, Iterable, Mapping
-from typing import TYPE_CHECKING, Any, Generic, Literal, Protocol, TypeVar
+from typing import Any, Literal, Protocol, Unpack
 
 from millpond import _connected, _millpond
 from millpond._connected import AWAY, Connected, Exceptions
 from millpond._types import Duration, milliseconds
 from millpond.connectors import Intake, Source, of_intake, one_of, positive
 
-if TYPE_CHECKING:
-    from typing_extensions import Unpack
-
-T = TypeVar("T", covariant=True)
-Receive = Callable[[Any], Iterable[tuple[Iterable[T], object]]]
+type Receive[T] = Callable[[Any], Iterable[tuple[Iterable[T], object]]]
 
 
-class OwnSource(Source, Generic[T]):
+class OwnSource[T](Source):
     """A source whose records come from your code."""
 
 
-class ReceiverSource(OwnSource[T]):
+class ReceiverSource[T](OwnSource[T]):
     """Calls the generator `receive(position)`, which yields pairs: a list of records, and the position after them.
 
     A pair is durable when its `yield` returns, so acknowledge it then. Each call gets the last durable position, and the first one None.
@@ -77,7 +71,7 @@ class _Groups:
             self._groups.close()
 
 
-class PartitionedLog(Protocol[T]):
+class PartitionedLog[T](Protocol[T]):
     """A connection to records that have a partition and an offset. Offsets rise, and may have gaps. It may have a method `close`."""
 
     def partitions(self) -> Iterable[str]:
@@ -90,7 +84,7 @@ class PartitionedLog(Protocol[T]):
         """Returns the records from `offset` on that are there now, as `(offset, value)`. A replay must get the same ones."""
 
 
-class PartitionedSource(OwnSource[T]):
+class PartitionedSource[T](OwnSource[T]):
     """Reads a `PartitionedLog` exactly once. `connect` opens a connection, and can be your class.
 
     Only offsets are stored, and the tasks of a cluster share the partitions. `start_at_latest` counts only at the first start. The other

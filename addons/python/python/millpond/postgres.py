@@ -1,28 +1,22 @@
 """The changes of tables in PostgreSQL."""
 
-from __future__ import annotations
-
 import os
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
-from typing import TYPE_CHECKING, Any, Generic, Literal, TypeVar
+from typing import Any, Literal, Unpack
 
 from millpond._postgres import Rows
 from millpond._types import Duration, describe, milliseconds
 from millpond.connectors import Intake, Path, Source, as_list, of_intake, one_of, positive
 from millpond.legacy.releases import Flags
 
-if TYPE_CHECKING:
-    from typing_extensions import Unpack
-
-R = TypeVar("R", covariant=True)
 OfRow = Literal["copied", "insert", "update", "delete", "partial_insert", "partial_update"]
 OfTable = Literal["truncate", "schema_changed", "copy_started", "copy_finished"]
 _PARTIAL: dict[str, OfRow] = {"copied": "partial_insert", "insert": "partial_insert", "update": "partial_update"}
 
 
 @dataclass(frozen=True)
-class Change(Generic[R]):
+class Change[R]:
     """A record of a `PostgresSource`. An update of the primary key is a delete and an insert.
 
     Postgres omits large values that have not changed, unless the table has `REPLICA IDENTITY FULL`. If the row needs one, the change is

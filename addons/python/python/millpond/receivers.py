@@ -6,18 +6,13 @@ A record above 3 MiB stops the application, and so do records that the server ha
 `on_data_loss="skip"`, they are reported instead.
 """
 
-from __future__ import annotations
-
 import os
 from collections.abc import Mapping, Sequence
 from datetime import datetime
-from typing import TYPE_CHECKING, Literal
+from typing import Literal, Unpack
 
 from millpond._types import Duration, epoch_ms, milliseconds
 from millpond.connectors import Intake, Path, Settings, Source, as_list, as_texts, of_intake, one_of, positive
-
-if TYPE_CHECKING:
-    from typing_extensions import Unpack
 
 
 class HttpSource(Source):

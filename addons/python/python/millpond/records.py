@@ -2,15 +2,12 @@
 
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
-from typing import Generic, TypeVar
 
-K = TypeVar("K")
-V = TypeVar("V")
 Headers = Mapping[str, str | bytes | None] | Sequence[tuple[str, str | bytes | None]]
 
 
 @dataclass(frozen=True)
-class KafkaInput(Generic[K, V]):
+class KafkaInput[K, V]:
     """A record of a topic, as `KafkaSource.records` returns it. The `value` of a tombstone is None."""
 
     key: K | None

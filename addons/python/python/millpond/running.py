@@ -6,7 +6,7 @@ import json
 from collections.abc import AsyncIterator, Callable, Iterator
 from concurrent.futures import wait
 from queue import Empty, SimpleQueue
-from typing import Any, NamedTuple, TypeVar, overload
+from typing import Any, NamedTuple, overload
 
 from millpond import _loops, _millpond, _process
 from millpond._plan import Plan
@@ -15,9 +15,6 @@ from millpond.errors import ConfigurationError
 from millpond.state import LiveState
 from millpond.streams import DStream
 from millpond.tables import Table
-
-K = TypeVar("K")
-S = TypeVar("S")
 
 # Longer than any recovery. The engine has limits of its own for what it waits for.
 _DAY_MS = 86_400_000
@@ -68,14 +65,14 @@ class Running:
 
         self._ended = _process.in_background(watch)
 
-    def __enter__(self) -> "Running":
+    def __enter__(self) -> Running:
         return self
 
     def __exit__(self, *_: object) -> None:
         if not _process.is_forked():
             self.stop_gracefully()
 
-    async def __aenter__(self) -> "Running":
+    async def __aenter__(self) -> Running:
         self._plan.loop = asyncio.get_running_loop()
         return self
 
@@ -163,7 +160,7 @@ class Running:
         """Waits until all sinks have committed the batch of this time. Raises an `Error` after `timeout`."""
         _process.interruptibly(lambda: self._native.await_committed(time_ms, wait_ms(timeout) or 0))
 
-    def _run_until(self, events: SimpleQueue[str], ready: Callable[["Running"], object] | None) -> None:
+    def _run_until(self, events: SimpleQueue[str], ready: Callable[[Running], object] | None) -> None:
         """Runs until the event `signal`."""
 
         def await_ready() -> None:
@@ -193,12 +190,12 @@ class Running:
         _process.enter()
         return self._native.prometheus()
 
-    def batches(self) -> "Batches":
+    def batches(self) -> Batches:
         """Returns the batches that commit from now on, for `for` or `async for`. The loop ends with the application."""
         return Batches(self)
 
     @overload
-    def state(self, operator: DStream[tuple[K, S]] | Table[K, S]) -> LiveState[K, S]: ...
+    def state[K, S](self, operator: DStream[tuple[K, S]] | Table[K, S]) -> LiveState[K, S]: ...
     @overload
     def state(self, operator: DStream[Any] | str) -> LiveState[Any, Any]: ...
     def state(self, operator: DStream[Any] | Table[Any, Any] | str) -> LiveState[Any, Any]:

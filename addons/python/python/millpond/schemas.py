@@ -13,21 +13,21 @@ class Schema:
         self._arguments: dict[str, Any] = {"references": []} | arguments
 
     @staticmethod
-    def avro(schema: str | dict[str, Any] | list[Any]) -> "Schema":
+    def avro(schema: str | dict[str, Any] | list[Any]) -> Schema:
         """Takes the JSON of an `.avsc` file, as text or parsed."""
         return Schema({"kind": "avro", "text": _text(schema)})
 
     @staticmethod
-    def protobuf(text: str, *, message: str | None = None) -> "Schema":
+    def protobuf(text: str, *, message: str | None = None) -> Schema:
         """Takes the text of a `.proto` file. A sink writes its first message, unless `message` names another one."""
         return Schema({"kind": "protobuf", "text": text, "message": message})
 
     @staticmethod
-    def json(schema: str | dict[str, Any]) -> "Schema":
+    def json(schema: str | dict[str, Any]) -> Schema:
         """Takes a JSON Schema, as text or parsed."""
         return Schema({"kind": "json", "text": _text(schema)})
 
-    def reference(self, target: str, subject: str, schema: "Schema") -> "Schema":
+    def reference(self, target: str, subject: str, schema: Schema) -> Schema:
         """Returns this schema with one that it uses, and that the registry has under `subject`.
 
         `target` is the full name of an Avro type, the path of an `import`, or the value of a `$ref`.

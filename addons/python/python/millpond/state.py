@@ -1,12 +1,10 @@
 """`LiveState`: reads the state of a running application."""
 
-from __future__ import annotations
-
 import dataclasses
 import heapq
 from collections.abc import Callable, Iterable
 from concurrent.futures import Future
-from typing import TYPE_CHECKING, Any, Generic, Literal, TypeVar
+from typing import TYPE_CHECKING, Any, Literal
 
 from millpond import _loops, _millpond, _notebook, _process
 from millpond._collecting import KINDS
@@ -14,12 +12,8 @@ from millpond._collecting import KINDS
 if TYPE_CHECKING:
     from millpond.running import Running
 
-K = TypeVar("K")
-S = TypeVar("S")
-R = TypeVar("R")
 
-
-class LiveState(Generic[K, S]):
+class LiveState[K, S]:
     """The state of an operator. Any thread can read it.
 
     `get` sees the newest committed batch. Methods that read all keys see the newest checkpoint, which is at most
@@ -52,7 +46,7 @@ class LiveState(Generic[K, S]):
         found: list[S | None] = await _loops.awaited(self._native.ask(key).poll)
         return found[0]
 
-    def read(self, key: K, function: Callable[[Any], R]) -> R:
+    def read[R](self, key: K, function: Callable[[Any], R]) -> R:
         """Calls a function, such as `dict` or `len`, with the collection of a key. The other methods see only its size.
 
         The function runs between two batches, so the next one waits for it. Its changes are undone. If another process of a

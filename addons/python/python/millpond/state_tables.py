@@ -4,14 +4,12 @@ import functools
 import os
 import tempfile
 from collections.abc import Callable, Mapping
-from typing import Any, Literal, TypeVar, overload
+from typing import Any, Literal, overload
 
 from millpond import _millpond, _process, _sql, _sql_input, _sql_output
 from millpond._types import Duration, milliseconds
 from millpond.connectors import Path, one_of, positive
 from millpond.running import Running
-
-T = TypeVar("T")
 
 
 class StateTables:
@@ -43,7 +41,7 @@ class StateTables:
         self._native = _millpond.StateTables({**place, "attach": list((attach or {}).items()), **limits})
 
     @overload
-    def query(self, query: str, *parameters: object, row_type: type[T]) -> list[T]: ...
+    def query[T](self, query: str, *parameters: object, row_type: type[T]) -> list[T]: ...
     @overload
     def query(self, query: str, *parameters: object, row_type: object = dict) -> list[Any]: ...
     def query(self, query: str, *parameters: object, row_type: object = dict) -> list[Any]:
@@ -66,7 +64,7 @@ class StateTables:
         _process.enter()
         self._native.mount(running._native)
 
-    def _run(self, call: "Callable[[_millpond.StateTables], T]") -> T:
+    def _run[T](self, call: Callable[[_millpond.StateTables], T]) -> T:
         """Ctrl-C also ends the query."""
         native = self._native.cancellable()
         try:

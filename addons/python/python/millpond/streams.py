@@ -1,11 +1,9 @@
 """`DStream`: a stream of batches, and its operators."""
 
-from __future__ import annotations
-
 import functools
 from collections.abc import Callable, Iterable, Mapping
 from datetime import datetime
-from typing import TYPE_CHECKING, Any, Generic, Literal, TypeVar, overload
+from typing import TYPE_CHECKING, Any, Literal, overload
 
 from millpond import _batches, _codec, _functions, _held, _millpond, _sql, _states, _table_keys, _types, tables
 from millpond._collecting import Collecting
@@ -23,14 +21,8 @@ from millpond.postgres import Change
 if TYPE_CHECKING:
     from millpond.events import EventStream
 
-T = TypeVar("T", covariant=True)
-U = TypeVar("U")
-K = TypeVar("K")
-V = TypeVar("V")
-W = TypeVar("W")
-S = TypeVar("S")
-Reduce = Callable[[V, V], V] | Aggregation
-Update = Callable[[list[V], S | None], S | None]
+type Reduce[V] = Callable[[V, V], V] | Aggregation
+type Update[V, S] = Callable[[list[V], S | None], S | None]
 
 
 def as_events(before: Node) -> Node:
@@ -38,7 +30,7 @@ def as_events(before: Node) -> Node:
     return Node("as_events", {}, before, key_type=before.key_type, has_event_time=before.has_event_time, merge=before.merge)
 
 
-class DStream(Outside[T], Collecting[T], Generic[T]):
+class DStream[T](Outside[T], Collecting[T]):
     """A stream of batches of records. `StreamingContext.source` makes the first one, and each operator returns another.
 
     A stream can have several readers. Operators with "key" in their name need records that are tuples of a key and a value.
@@ -87,10 +79,10 @@ class DStream(Outside[T], Collecting[T], Generic[T]):
     # Single records.
 
     @overload
-    def map(self, function: Callable[[T], U]) -> DStream[U]: ...
+    def map[U](self, function: Callable[[T], U]) -> DStream[U]: ...
     @overload
-    def map(self, function: Callable[[Versioned[V], T], U], *, model: Deploy[V]) -> DStream[U]: ...
-    def map(self, function: Callable[..., U], *, model: Deploy[Any] | None = None) -> DStream[U]:
+    def map[V, U](self, function: Callable[[Versioned[V], T], U], *, model: Deploy[V]) -> DStream[U]: ...
+    def map[U](self, function: Callable[..., U], *, model: Deploy[Any] | None = None) -> DStream[U]:
         """Replaces each record by the result of a function. With a `model`, that is `function(model, record)`."""
         if model is None:
             return self._of(self._step("map", function))
@@ -109,7 +101,7 @@ class DStream(Outside[T], Collecting[T], Generic[T]):
             raise ValueError(f"the pipeline has another model named {arguments['model']!r} already. Each needs its own name")
         return self._then("with_model", **arguments, **more)
 
-    def flat_map(self, function: Callable[[T], Iterable[U]]) -> DStream[U]:
+    def flat_map[U](self, function: Callable[[T], Iterable[U]]) -> DStream[U]:
         """Replaces each record by the records that a function returns or yields."""
         return self._of(self._step("flat_map", function))
 
@@ -117,16 +109,16 @@ class DStream(Outside[T], Collecting[T], Generic[T]):
         """Keeps the records for which a function returns something true."""
         return self._of(self._step("filter", function))
 
-    def key_by(self, function: Callable[[T], K]) -> DStream[tuple[K, T]]:
+    def key_by[K](self, function: Callable[[T], K]) -> DStream[tuple[K, T]]:
         """Makes each record the value of the key that a function returns for it."""
         checked(function, "key_by")
         return self.map(lambda record: (function(record), record))
 
-    def map_values(self: DStream[tuple[K, V]], function: Callable[[V], U]) -> DStream[tuple[K, U]]:
+    def map_values[K, V, U](self: DStream[tuple[K, V]], function: Callable[[V], U]) -> DStream[tuple[K, U]]:
         """Replaces the value of each pair. Unlike `map`, it can stand between `shuffle` and an operator with state."""
         return self._of(self._step("map_values", function))
 
-    def flat_map_values(self: DStream[tuple[K, V]], function: Callable[[V], Iterable[U]]) -> DStream[tuple[K, U]]:
+    def flat_map_values[K, V, U](self: DStream[tuple[K, V]], function: Callable[[V], Iterable[U]]) -> DStream[tuple[K, U]]:
         """Replaces each pair by one pair for each value that a function returns."""
         checked(function, "flat_map_values")
         return self.flat_map(lambda pair: [(pair[0], value) for value in _functions.in_order(function(pair[1]))])
@@ -145,7 +137,7 @@ class DStream(Outside[T], Collecting[T], Generic[T]):
         both = self._then("functions", rescue=_functions.not_encodable)
         return both._then("split_errors", errors=False), both._then("split_errors", errors=True)
 
-    def map_batches(
+    def map_batches[U](
         self, function: Callable[..., Any], schema: type[U], *, max_rows: int = 65_536, model: Deploy[Any] | None = None
     ) -> DStream[U]:
         """Calls a vectorised function on up to `max_rows` consecutive records of a partition. Needs `pyarrow`.
@@ -169,7 +161,7 @@ class DStream(Outside[T], Collecting[T], Generic[T]):
 
     # Whole batches.
 
-    def transform(self, function: Callable[[list[T]], Iterable[U]], *, every_batch: bool = False) -> DStream[U]:
+    def transform[U](self, function: Callable[[list[T]], Iterable[U]], *, every_batch: bool = False) -> DStream[U]:
         """Calls a function with all records of each batch, on one thread.
 
         It gets empty batches only with `every_batch=True`, and then all of them, also those that were missed during downtime.
@@ -182,7 +174,7 @@ class DStream(Outside[T], Collecting[T], Generic[T]):
         return self._then("transform", function=of_batch, every_batch=every_batch)
 
     @overload
-    def sql(
+    def sql[U](
         self,
         query: str,
         row_type: type[U],
@@ -210,7 +202,7 @@ class DStream(Outside[T], Collecting[T], Generic[T]):
         limit = positive("memory_limit_bytes", memory_limit_bytes)
         return self._of(_sql.on_each_batch(self, query, row_type, tables, memory_limit_bytes=limit))
 
-    def union(self, other: DStream[U]) -> DStream[T | U]:
+    def union[U](self, other: DStream[U]) -> DStream[T | U]:
         """Returns the records of both streams."""
         return self._then("union", other)
 
@@ -222,7 +214,7 @@ class DStream(Outside[T], Collecting[T], Generic[T]):
         """Returns the number of records in each batch."""
         return self._then("count")
 
-    def reduce(self: DStream[V], function: Reduce[V]) -> DStream[V]:
+    def reduce[V](self: DStream[V], function: Reduce[V]) -> DStream[V]:
         """Combines the records of each batch that has any. The function must be associative."""
         return self._then("reduce", function=reducer(function, "reduce"))
 
@@ -231,9 +223,9 @@ class DStream(Outside[T], Collecting[T], Generic[T]):
         return self._as_keys(None).reduce_by_key(count)
 
     @overload
-    def reduce_by_key(self: DStream[tuple[K, V]], function: Count) -> DStream[tuple[K, int]]: ...
+    def reduce_by_key[K, V](self: DStream[tuple[K, V]], function: Count) -> DStream[tuple[K, int]]: ...
     @overload
-    def reduce_by_key(self: DStream[tuple[K, V]], function: Reduce[V]) -> DStream[tuple[K, V]]: ...
+    def reduce_by_key[K, V](self: DStream[tuple[K, V]], function: Reduce[V]) -> DStream[tuple[K, V]]: ...
     def reduce_by_key(self: DStream[Any], function: Any) -> DStream[Any]:
         """Combines the values of each key within each batch."""
         combine = reducer(function, "reduce_by_key")
@@ -242,15 +234,15 @@ class DStream(Outside[T], Collecting[T], Generic[T]):
         # One call from the engine for many keys, instead of one for each value.
         return self.group_by_key().map_values(_functions.Reduction(functools.reduce, combine))._merged_by(combine)
 
-    def group_by_key(self: DStream[tuple[K, V]]) -> DStream[tuple[K, list[V]]]:
+    def group_by_key[K, V](self: DStream[tuple[K, V]]) -> DStream[tuple[K, list[V]]]:
         """Returns each key of a batch with its values, in the order of the records."""
         return self._by_key("group_by_key")._merged_by(list.__add__)
 
-    def cogroup(self: DStream[tuple[K, V]], other: DStream[tuple[K, W]]) -> DStream[tuple[K, tuple[list[V], list[W]]]]:
+    def cogroup[K, V, W](self: DStream[tuple[K, V]], other: DStream[tuple[K, W]]) -> DStream[tuple[K, tuple[list[V], list[W]]]]:
         """Returns each key of a batch with its values in both streams."""
         return self._by_key("cogroup", other=other)
 
-    def join(
+    def join[K, V, W](
         self: DStream[tuple[K, V]], other: DStream[tuple[K, W]], *, match_none: bool = True
     ) -> DStream[tuple[K, tuple[V, W]]]:
         """Returns all pairs of values that have the same key in the same batch, and counts the other values as unmatched.
@@ -261,25 +253,25 @@ class DStream(Outside[T], Collecting[T], Generic[T]):
         """
         return self._join(other, match_none)
 
-    def left_outer_join(
+    def left_outer_join[K, V, W](
         self: DStream[tuple[K, V]], other: DStream[tuple[K, W]], *, match_none: bool = True
     ) -> DStream[tuple[K, tuple[V, W | None]]]:
         """Like `join`, and pairs values of this stream that have no partner with None."""
         return self._join(other, match_none, keeps_left=True)
 
-    def right_outer_join(
+    def right_outer_join[K, V, W](
         self: DStream[tuple[K, V]], other: DStream[tuple[K, W]], *, match_none: bool = True
     ) -> DStream[tuple[K, tuple[V | None, W]]]:
         """Like `join`, and pairs values of the other stream that have no partner with None."""
         return self._join(other, match_none, keeps_right=True)
 
-    def full_outer_join(
+    def full_outer_join[K, V, W](
         self: DStream[tuple[K, V]], other: DStream[tuple[K, W]], *, match_none: bool = True
     ) -> DStream[tuple[K, tuple[V | None, W | None]]]:
         """Like `join`, and pairs all values that have no partner with None."""
         return self._join(other, match_none, keeps_left=True, keeps_right=True)
 
-    def to_table(self: DStream[tuple[K, V | None]], name: str) -> tables.Table[K, V]:
+    def to_table[K, V](self: DStream[tuple[K, V | None]], name: str) -> tables.Table[K, V]:
         """Keeps the newest value of each key as state. None removes its key."""
         return tables.Table(self, name)
 
@@ -291,17 +283,17 @@ class DStream(Outside[T], Collecting[T], Generic[T]):
         """
         return self._of(self._plan.add(as_events(self._node)))
 
-    def as_table(self: DStream[Change[V]], name: str, table: str | None = None) -> tables.Table[Any, V]:
+    def as_table[V](self: DStream[Change[V]], name: str, table: str | None = None) -> tables.Table[Any, V]:
         """Keeps the rows of a `PostgresSource` as state, by their primary key. `table` chooses one of several, and defaults to `name`."""
         rows = tables.of_changes(self, name, table)
         _table_keys.watch(self._of(rows._node.input or self._node), name)
         return rows
 
-    def join_table(self: DStream[tuple[K, V]], table: tables.Table[K, W]) -> DStream[tuple[K, tuple[V, W]]]:
+    def join_table[K, V, W](self: DStream[tuple[K, V]], table: tables.Table[K, W]) -> DStream[tuple[K, tuple[V, W]]]:
         """Pairs each value with the row of its key, and drops those without one. In a cluster, `shuffle` the stream first."""
         return tables.join(self, table, keeps_left=False)
 
-    def left_join_table(self: DStream[tuple[K, V]], table: tables.Table[K, W]) -> DStream[tuple[K, tuple[V, W | None]]]:
+    def left_join_table[K, V, W](self: DStream[tuple[K, V]], table: tables.Table[K, W]) -> DStream[tuple[K, tuple[V, W | None]]]:
         """Like `join_table`, but pairs a value without a row with None."""
         return tables.join(self, table, keeps_left=True)
 
@@ -335,11 +327,11 @@ class DStream(Outside[T], Collecting[T], Generic[T]):
         return self._as_keys(None, name).reduce_by_key_and_window(name, count, length, slide)
 
     @overload
-    def reduce_by_key_and_window(
+    def reduce_by_key_and_window[K, V](
         self: DStream[tuple[K, V]], name: str, function: Count, length: Duration, slide: Duration, *, key_type: type | None = None
     ) -> DStream[tuple[K, int]]: ...
     @overload
-    def reduce_by_key_and_window(
+    def reduce_by_key_and_window[K, V](
         self: DStream[tuple[K, V]],
         name: str,
         function: Reduce[V],
@@ -429,11 +421,11 @@ class DStream(Outside[T], Collecting[T], Generic[T]):
         return self._as_keys(key_type, name).reduce_state(name, count)
 
     @overload
-    def reduce_state(
+    def reduce_state[K, V](
         self: DStream[tuple[K, V]], name: str, function: Count, *, key_type: type | None = None
     ) -> DStream[tuple[K, int]]: ...
     @overload
-    def reduce_state(
+    def reduce_state[K, V](
         self: DStream[tuple[K, V]], name: str, function: Reduce[V], *, key_type: type | None = None
     ) -> DStream[tuple[K, V]]: ...
     def reduce_state(self: DStream[Any], name: str, function: Any, *, key_type: type | None = None) -> DStream[Any]:
@@ -444,7 +436,7 @@ class DStream(Outside[T], Collecting[T], Generic[T]):
         update = _functions.fold(combine, lambda value: value)
         return self._update("update_active_by_key", name, update, function, key_type, accumulates=True)
 
-    def fold_state(
+    def fold_state[K, V, S](
         self: DStream[tuple[K, V]], name: str, initial: S, function: Callable[[S, V], S], *, key_type: type | None = None
     ) -> DStream[tuple[K, S]]:
         """Folds the values of each key into a state that starts as a copy of `initial`. Returns the keys of each batch."""
@@ -456,11 +448,11 @@ class DStream(Outside[T], Collecting[T], Generic[T]):
         )
 
     @overload
-    def update_active_by_key(
+    def update_active_by_key[K, V, S](
         self: DStream[tuple[K, V]], name: str, function: Update[V, S], *, key_type: type | None = None
     ) -> DStream[tuple[K, S]]: ...
     @overload
-    def update_active_by_key(
+    def update_active_by_key[K, V, S](
         self: DStream[tuple[K, V]], name: str, function: Update[V, S], *, key_type: type | None = None, with_removals: bool
     ) -> DStream[tuple[K, S | None]]: ...
     def update_active_by_key(self, name: str, function: Any, *, key_type: type | None = None, with_removals: bool = False) -> Any:
@@ -472,7 +464,7 @@ class DStream(Outside[T], Collecting[T], Generic[T]):
         """
         return self._update("update_active_by_key", name, function, function, key_type, with_removals=with_removals)
 
-    def update_state_by_key(
+    def update_state_by_key[K, V, S](
         self: DStream[tuple[K, V]], name: str, function: Update[V, S], *, key_type: type | None = None
     ) -> DStream[tuple[K, S]]:
         """Like `update_active_by_key`, but calls the function for all keys in every batch, as Spark does, and returns them all."""
@@ -486,7 +478,7 @@ class DStream(Outside[T], Collecting[T], Generic[T]):
         update = _states.restoring(checked(function, operator), 1, result, old, initial)
         return self._by_key(operator, key_type, name=name, function=update, state_type=_states.declared_type(result), **more)
 
-    def map_with_state(
+    def map_with_state[K, V, S, U](
         self: DStream[tuple[K, V]],
         name: str,
         function: Callable[[K, V | None, State[S]], U | None],
@@ -551,7 +543,7 @@ class DStream(Outside[T], Collecting[T], Generic[T]):
 
     # Several processes.
 
-    def shuffle(self: DStream[tuple[K, V]], name: str, *, key_type: type | None = None) -> DStream[tuple[K, V]]:
+    def shuffle[K, V](self: DStream[tuple[K, V]], name: str, *, key_type: type | None = None) -> DStream[tuple[K, V]]:
         """In a `Cluster`, sends each pair to the task that has its key, through a Kafka topic. Otherwise it does nothing.
 
         Only `map_values` may stand between it and the operator with state, which takes its `key_type` from here.

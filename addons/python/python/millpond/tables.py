@@ -1,11 +1,9 @@
 """`Table`: the newest row of each key."""
 
-from __future__ import annotations
-
 import functools
 from collections.abc import Callable
 from datetime import datetime
-from typing import TYPE_CHECKING, Any, Generic, Literal, TypeVar
+from typing import TYPE_CHECKING, Any, Literal
 
 from millpond import _millpond, _mirror, _table_keys
 from millpond._functions import checked
@@ -20,13 +18,8 @@ from millpond.records import KafkaInput
 if TYPE_CHECKING:
     from millpond.streams import DStream
 
-K = TypeVar("K")
-R = TypeVar("R")
-G = TypeVar("G")
-V = TypeVar("V")
 
-
-class Table(Stream, Generic[K, R]):
+class Table[K, R](Stream):
     """The newest row of each key, as state. `StreamingContext.table` and `DStream.to_table` make it.
 
     After each start, a stream that is joined with it waits until it has the rows that existed at that start.
@@ -70,7 +63,7 @@ class Table(Stream, Generic[K, R]):
         kept._node.row_type = self._node.row_type
         return kept
 
-    def map(self, name: str, function: Callable[[K, R], V | None]) -> Table[K, V]:
+    def map[V](self, name: str, function: Callable[[K, R], V | None]) -> Table[K, V]:
         """Returns a table with the rows `function(key, row)`, of which None is none. If you change the function, change `name` too."""
         return self._each(name, "a map", checked(function, "map"))
 
@@ -86,7 +79,7 @@ class Table(Stream, Generic[K, R]):
         table._node.arguments["derived"] = [kind, self._node.arguments["name"]]
         return table
 
-    def group_by(self, function: Callable[[K, R], tuple[G, V]]) -> Grouped[G, V]:
+    def group_by[G, V](self, function: Callable[[K, R], tuple[G, V]]) -> Grouped[G, V]:
         """Divides the rows into groups. `function(key, row)` returns the group and the value to aggregate."""
         checked(function, "group_by")
 
@@ -100,7 +93,7 @@ class Table(Stream, Generic[K, R]):
 
         return Grouped(lambda: self.weighted().map(grouped), self._derive)
 
-    def key_by(self, name: str, function: Callable[[K, R], G]) -> Table[G, R]:
+    def key_by[G](self, name: str, function: Callable[[K, R], G]) -> Table[G, R]:
         """Returns a table of the same rows under the unique key `function(key, row)`.
 
         A row that takes the key of another one fails its batch. In a cluster, that is an incident, and the first row stays.
@@ -197,7 +190,7 @@ class Table(Stream, Generic[K, R]):
         return self
 
 
-class LatestRows(Generic[K, R]):
+class LatestRows[K, R]:
     """The newest rows of a table: see `Table.latest`."""
 
     def __init__(self, table: Table[K, R]) -> None:
@@ -233,12 +226,12 @@ def join(stream: DStream[Any], table: Table[Any, Any], *, keeps_left: bool) -> D
     return stream._of(stream._plan.add(Node("join_table", arguments, pairs._node, table._node, "any")))
 
 
-def pair_of(record: KafkaInput[K, R]) -> tuple[K, R | None]:
+def pair_of[K, R](record: KafkaInput[K, R]) -> tuple[K, R | None]:
     if record.key is None:
         raise ValueError("a record of a table has no key. Read its topic with source(), filter it, and call to_table")
     return record.key, record.value
 
 
-def stamped(record: KafkaInput[K, R]) -> tuple[K, tuple[R | None, int | None, int]]:
+def stamped[K, R](record: KafkaInput[K, R]) -> tuple[K, tuple[R | None, int | None, int]]:
     key, row = pair_of(record)
     return key, (row, record.timestamp_ms, record.partition)

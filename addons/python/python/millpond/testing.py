@@ -58,7 +58,7 @@ class Pond:
     _running: Running | None
     _rig: _millpond.Rig
 
-    def __enter__(self) -> "Pond":
+    def __enter__(self) -> Pond:
         return self
 
     def __exit__(self, *_: object) -> None:
@@ -101,7 +101,7 @@ class Pond:
             raise KeyError(f"the pipeline has no {operator} {name!r}, only: {known}")
         return self._nodes[operator, name]
 
-    def feed(self, source: str, records: Iterable[Any]) -> "Pond":
+    def feed(self, source: str, records: Iterable[Any]) -> Pond:
         """Adds records to the next batch of a source. One that reads JSON takes its text, or values that become JSON.
 
         A `PostgresSource` takes a `Change`, such as `Change("insert", 7, row, table="orders")`.
@@ -117,13 +117,13 @@ class Pond:
             self._rig.feed(source, [_fed(record, arguments["format"]) for record in records])
         return self
 
-    def set_reachable(self, source: str, is_reachable: bool) -> "Pond":
+    def set_reachable(self, source: str, is_reachable: bool) -> Pond:
         """Puts a source out of reach, or brings it back. Meanwhile its records wait, and it counts neither as idle nor as caught up."""
         self._named("source", source)
         self._rig.set_reachable(source, is_reachable)
         return self
 
-    def tick(self, batches: int = 1) -> "Pond":
+    def tick(self, batches: int = 1) -> Pond:
         """Computes and commits the next batches. Raises the error of a batch that fails."""
         interval_ms = milliseconds(self._interval) or 0
         for _ in range(batches):
@@ -137,13 +137,13 @@ class Pond:
                 raise
         return self
 
-    def crash(self) -> "Pond":
+    def crash(self) -> Pond:
         """Stops without a checkpoint. The next `tick` calls `build` again and recovers. Global variables keep their values."""
         with contextlib.suppress(Error):
             self._end(Running.stop)
         return self
 
-    def stop_gracefully(self) -> "Pond":
+    def stop_gracefully(self) -> Pond:
         """Stops with a checkpoint, as before a deployment."""
         self._end(Running.stop_gracefully)
         return self

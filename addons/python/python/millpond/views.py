@@ -1,9 +1,7 @@
 """`View`: a query whose result stays up to date."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
-from typing import Any, Generic, TypeVar
+from typing import Any
 
 from millpond import _sql
 from millpond._plan import Node, Plan
@@ -11,10 +9,8 @@ from millpond._stream import Stream
 from millpond.streams import DStream
 from millpond.tables import Table
 
-T = TypeVar("T")
 
-
-class View(Generic[T]):
+class View[T]:
     """The result of `StreamingContext.sql`. It runs once you take it as a `table`, as a `stream` or `weighted`."""
 
     def __init__(self, plan: Plan, name: str, query: str, row_type: object, inputs: Mapping[str, Stream]) -> None:

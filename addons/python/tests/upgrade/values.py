@@ -3,7 +3,7 @@
 import collections
 import dataclasses
 import enum
-from datetime import date, datetime, time, timedelta, timezone
+from datetime import UTC, date, datetime, time, timedelta, timezone
 from decimal import Decimal
 from typing import NamedTuple
 from uuid import UUID
@@ -72,7 +72,7 @@ VALUES = [
     *[1.0, -0.0, 0.1, 5e-324, float("inf"), float("nan")],
     *["", "Grüße\0🌊", "long" * 50, b"", b"\0\xff", bytearray(b"\0\xff")],
     *[Decimal("1.50"), Decimal("-1E+30"), UUID(int=2**100), date(2024, 2, 29), timedelta(days=-1, microseconds=1)],
-    *[time(1, 2, 3, 4), time(1, tzinfo=timezone.utc), datetime(1969, 7, 20, 20, 17, 40, 1)],
+    *[time(1, 2, 3, 4), time(1, tzinfo=UTC), datetime(1969, 7, 20, 20, 17, 40, 1)],
     datetime(2024, 1, 1, tzinfo=timezone(timedelta(hours=5, minutes=30))),
     datetime(2024, 10, 27, 2, 30, fold=1, tzinfo=ZoneInfo("Europe/Berlin")),
     *[(), (1,), ("a", 2), [], [1, [None, (2.5,)]], {}, {"b": 1, (1, 2): {3: b"c"}}, set(), {"to", "be", 2}, frozenset("xyz")],

@@ -69,11 +69,11 @@ pub(super) fn simplified(expression: Expr, schema: &DFSchema) -> Result<Expr> {
 
 /// Prepares an expression of an analyzed plan for evaluation without the optimizer. For a condition, null is as good as false.
 pub(crate) fn compile(expression: Expr, schema: &DFSchema, is_condition: bool) -> Result<Arc<dyn PhysicalExpr>> {
-    create_physical_expr(
-        &guarded(simplified(expression, schema)?, schema, is_condition)?,
-        schema,
-        &ExecutionProps::new(),
-    )
+    physical(&guarded(simplified(expression, schema)?, schema, is_condition)?, schema)
+}
+
+fn physical(expression: &Expr, schema: &DFSchema) -> Result<Arc<dyn PhysicalExpr>> {
+    create_physical_expr(expression, schema, &ExecutionProps::new(), &Default::default())
 }
 
 /// Guards the expressions of an optimized node.
@@ -166,10 +166,7 @@ impl Terms {
         let field = |(at, argument): (usize, &Expr)| Ok(Field::new(at.to_string(), argument.get_type(schema)?, true));
         let inner =
             DFSchema::try_from(Schema::new(arguments.iter().enumerate().map(field).collect::<Result<Vec<_>>>()?))?;
-        let terms = terms
-            .iter()
-            .map(|term| create_physical_expr(term, &inner, &ExecutionProps::new()))
-            .collect::<Result<_>>()?;
+        let terms = terms.iter().map(|term| physical(term, &inner)).collect::<Result<_>>()?;
         let is_and = operator == Operator::And;
         Ok(ScalarUDF::from(Terms { terms, arguments: inner.inner().clone(), is_and, is_condition, is_nullable })
             .call(arguments))

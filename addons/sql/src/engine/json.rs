@@ -109,7 +109,7 @@ fn part<'a>(json: &'a str, step: &Step<'_>) -> Option<&'a str> {
         Step::Position(at) => parts.get(usize::try_from(at).ok().or(parts.len().checked_add_signed(at))?).copied(),
         Step::Name(name) => {
             let is_named = |entry: &&[&str]| serde_json::from_str(entry[0]).is_ok_and(|own: String| own == name);
-            parts.chunks_exact(2).find(is_named).map(|entry| entry[1])
+            parts.as_chunks::<2>().0.iter().map(|entry| &entry[..]).find(is_named).map(|entry| entry[1])
         }
     }
 }

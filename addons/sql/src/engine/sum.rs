@@ -195,14 +195,14 @@ impl GroupsAccumulator for Totals {
         })
     }
 
-    fn merge_batch(
-        &mut self,
-        states: &[ArrayRef],
-        groups: &[usize],
-        filter: Option<&BooleanArray>,
-        group_count: usize,
-    ) -> Result<()> {
-        self.update_batch(states, groups, filter, group_count)
+    fn merge_batch(&mut self, states: &[ArrayRef], groups: &[usize], group_count: usize) -> Result<()> {
+        self.update_batch(states, groups, None, group_count)
+    }
+
+    fn convert_to_state(&self, values: &[ArrayRef], filter: Option<&BooleanArray>) -> Result<Vec<ArrayRef>> {
+        let (mut of_rows, rows) = (Totals { of: self.of.clone(), sums: Vec::new() }, values[0].len());
+        of_rows.update_batch(values, &Vec::from_iter(0..rows), filter, rows)?;
+        of_rows.state(EmitTo::All)
     }
 
     fn evaluate(&mut self, groups: EmitTo) -> Result<ArrayRef> {

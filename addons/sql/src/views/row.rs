@@ -123,7 +123,7 @@ pub(super) trait Cells {
 impl Cells for Row {
     #[inline]
     fn append(&mut self, bytes: &[u8]) {
-        self.0.extend_from_slice(bytes);
+        self.0.extend_from_slice_copy(bytes);
     }
 
     #[inline]
@@ -248,7 +248,7 @@ impl Clone for Row {
 
 impl From<&[u8]> for Row {
     fn from(bytes: &[u8]) -> Row {
-        Row(SmallVec::from_slice(bytes))
+        Row(SmallVec::from(bytes))
     }
 }
 

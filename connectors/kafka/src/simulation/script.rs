@@ -14,7 +14,8 @@ use crate::client::retry_by;
 use crate::native::NewTopic;
 use crate::settings::Settings;
 use crate::sink::client::{Cluster, Isolation, Place, Polled, TopicReader};
-use crate::sink::{Failure, Librdkafka, Outcome, Placement, TransactionalProducer};
+use crate::sink::producer::{Failure, Outcome, TransactionalProducer};
+use crate::sink::{Librdkafka, Placement};
 
 /// Where a script runs.
 #[derive(Clone, Copy, Debug)]

@@ -130,6 +130,7 @@ pub(crate) enum Polled {
 pub(crate) enum GroupMetadata {
     Librdkafka(Arc<ConsumerGroupMetadata>),
     /// For a model cluster.
+    #[cfg_attr(not(feature = "model"), expect(dead_code))]
     Named(String),
 }
 

@@ -1,4 +1,4 @@
-//! Kills pipelines that write to tables. `make chaos-tables` is the long run.
+//! Kills pipelines that write to tables. `make chaos ONLY=tables` is the long run.
 
 use std::fs;
 use std::path::PathBuf;
@@ -161,7 +161,7 @@ fn a_killed_pipeline_writes_each_row_once_to_iceberg() -> Result<()> {
 }
 
 #[test]
-#[ignore = "Kafka would add a third to the time of this suite; `make chaos-tables` runs it"]
+#[ignore = "Kafka would add a third to the time of this suite; `make chaos ONLY=tables` runs it"]
 fn a_cluster_that_loses_its_disks_writes_each_row_once() -> Result<()> {
     for table in [Table::delta_on_s3(), Table::iceberg()] {
         let (mut world, mut lineage) = Orders::start(table, Some(KafkaBroker::shared().bootstrap_servers().into()));

@@ -124,7 +124,7 @@ fn a_cluster_continues_on_another_machine_and_truncate_reaches_every_task() {
 #[test]
 fn the_example_writes_each_sale_to_delta_with_the_price_of_its_time() {
     let place = tempfile::tempdir().unwrap();
-    let example = std::env::current_exe().unwrap().with_file_name("../examples/postgres_to_delta");
+    let example = millpond_test_support::built("examples/postgres_to_delta");
     let output = std::process::Command::new(example).arg(place.path()).output().expect("cargo has built the examples");
     assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
     let code = format!(

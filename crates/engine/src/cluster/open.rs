@@ -21,12 +21,12 @@ use crate::storage::directory;
 use crate::storage::rescale::{NewSinks, Predecessor};
 use crate::threads::actor::Runtime;
 
+use crate::context::testing::TestHooks;
 use crate::graph::fingerprint::Fingerprint;
 use crate::graph::scope::Home;
 use crate::graph::{Graph, Replace};
 use crate::operators::program::Program;
 use crate::operators::state::Readable;
-use crate::testing::TestHooks;
 use millpond_connector::clock::{Clock, SystemClock};
 use millpond_connector::cluster::{ClusterStorage, IntoClusterStorage, MemberSettings, SHARDS, TaskStorage};
 use millpond_connector::error::{Error, Result};

@@ -9,12 +9,12 @@ use millpond_state::StateBackend;
 #[cfg(feature = "console")]
 use super::console::ConsoleSettings;
 use crate::compute::exec::Speculation;
+use crate::context::testing::TestHooks;
 use crate::observe::listen::StreamingListener;
 use crate::protocol::missed::MissedSlides;
 use crate::protocol::pacing::rate::Backpressure;
 use crate::protocol::settings::Settings;
 use crate::runtime::driver::resources::Resources;
-use crate::testing::TestHooks;
 use crate::threads::actor::{Runtime, Simulator};
 use millpond_connector::clock::Clock;
 use millpond_connector::guard::UserCode;

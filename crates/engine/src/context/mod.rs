@@ -12,10 +12,12 @@ pub(crate) mod running;
 pub(crate) mod signals;
 mod store;
 pub(crate) mod supervisor;
+pub mod testing;
 
 use std::sync::Arc;
 use std::time::Duration;
 
+use crate::context::testing::TestHooks;
 use crate::graph::fingerprint::of_view;
 use crate::graph::{Graph, Replace};
 use crate::observe::batches::Observer;
@@ -34,7 +36,6 @@ use crate::storage::directory::{CACHE, Directory, path_of};
 use crate::storage::in_store::open::{Opening, check_no_cache};
 use crate::storage::refusals;
 use crate::storage::rescale::mark::has_run_alone;
-use crate::testing::TestHooks;
 use crate::threads::actor::Runtime;
 use builder::Builder;
 #[cfg(feature = "console")]

@@ -1,4 +1,4 @@
-//! `make disk-sweep`: runs a short process repeatedly. Each time, another call that writes, creates, renames, syncs or
+//! `make chaos ONLY=disk-sweep`: runs a short process repeatedly. Each time, another call that writes, creates, renames, syncs or
 //! reads a file fails.
 
 use std::process::ExitCode;

@@ -11,7 +11,7 @@ from uuid import UUID
 from millpond import _libraries, _loss, _types
 from millpond._libraries import Number
 
-_OBEYED = (*_types.UNIONS, list, tuple, set, frozenset, dict, str, int, bool, float, Decimal, datetime, date, time, UUID)
+_OBEYED = (typing.Union, list, tuple, set, frozenset, dict, str, int, bool, float, Decimal, datetime, date, time, UUID)
 
 # The native module reads `-0` as a float.
 loads = json.JSONDecoder(parse_float=Number, parse_int=lambda text: -0.0 if text == "-0" else int(text)).decode

@@ -84,7 +84,7 @@ impl Total {
                 out.push_float(f64::of_total(&self.float).ok_or_else(overflow)? / divisor as f64);
             }
             _ if call.is_extreme() || (divisor, call.more_places) == (1, 0) => {
-                self.cell.with_bytes(|cell| out.0.extend_from_slice(cell));
+                self.cell.with_bytes(|cell| out.0.extend_from_slice_copy(cell));
             }
             _ => {
                 let sum = self.cell.number().checked_mul(i256::from(10).wrapping_pow(call.more_places));
@@ -181,7 +181,7 @@ impl Groups {
 
     pub(in crate::views) fn result(&self, key: &[u8], totals: &Totals) -> Result<Row> {
         let mut row = Row::with_capacity(key.len() + RESULT_BYTES * self.calls.len());
-        row.0.extend_from_slice(key);
+        row.0.extend_from_slice_copy(key);
         self.calls.iter().zip(&totals.calls).try_for_each(|(call, total)| total.push_result(call, &mut row))?;
         Ok(row)
     }

@@ -46,7 +46,7 @@ impl<'g> Stage<'g> {
 fn with_bounds(window: event::Window, cells: &[u8]) -> Row {
     let mut row = Row::with_capacity(2 * BOUND_BYTES + cells.len());
     [window.start_ms, window.end_ms].iter().for_each(|ms| row.push_wide(i256::from_i128(i128::from(*ms) * 1000)));
-    row.0.extend_from_slice(cells);
+    row.0.extend_from_slice_copy(cells);
     row
 }
 

@@ -1,6 +1,6 @@
 //! The clock of timers and timeouts. It stays behind the batch time until the batches have all input that the sources had by then.
 //!
-//! The driver notes in each plan how far that is (`engine/parts/inputs/deadlines.rs`), so each
+//! The driver notes in each plan how far that is (`runtime/sources/deadlines.rs`), so each
 //! attempt fires the same timers.
 
 use std::collections::BTreeSet;
