@@ -1,7 +1,7 @@
 //! Topics that need no shuffle.
 
 use millpond::prelude::*;
-use millpond::{ClusterContext, RunningCluster};
+use millpond::{StreamingContext, Running};
 use millpond_chaos::{LIMIT, Outgoing, Producer, wait_until};
 
 use crate::support::{TwoTasks, brokers, failure, set_partitions, topic, values};
@@ -49,7 +49,7 @@ fn cl15_partitions_that_would_move_keys_to_other_tasks_are_refused() {
                 .fold_state("totals", 0, |total, one| total + one);
         totals.sink("out", KafkaSink::to(brokers(), output));
     });
-    let error = failure(shuffled.and_then(ClusterContext::start).unwrap());
+    let error = failure(shuffled.and_then(StreamingContext::start).unwrap());
     assert!(error.contains("the keys of `totals` are divided among the tasks in another way"), "{error}");
 }
 
@@ -61,7 +61,7 @@ fn cl15_a_record_in_the_wrong_task_is_neither_counted_nor_skipped() {
     let app = TwoTasks::new();
     let opened =
         app.open(move |graph| read(graph, input).filter(|_| false).sink("out", KafkaSink::to(brokers(), output)));
-    let error = failure(opened.and_then(ClusterContext::start).unwrap());
+    let error = failure(opened.and_then(StreamingContext::start).unwrap());
     assert!(error.contains("offset 0: its key belongs to task"), "{error}");
 
     let app = TwoTasks::new();
@@ -100,9 +100,9 @@ fn a_key_after_co_partitioned_or_gather_is_answered_by_its_owner_and_the_other_p
         ones.per_task().fold_state("own", 0, add).sink("third", KafkaSink::to(brokers(), output));
     };
     write(input);
-    let all = [0..1, 1..2].map(|tasks| app.open_only(tasks, pipeline).and_then(ClusterContext::start).unwrap());
+    let all = [0..1, 1..2].map(|tasks| app.open_only(tasks, pipeline).and_then(StreamingContext::start).unwrap());
     values(output, 60);
-    let knows_owners = |one: &RunningCluster| one.status().tasks.iter().all(|task| task.owner.is_some());
+    let knows_owners = |one: &Running| one.status().tasks.iter().all(|task| task.owner.is_some());
     wait_until(LIMIT, "the heartbeats", || Ok(all.iter().all(knows_owners).then_some(()))).unwrap();
     for operator in ["by-topic", "gathered"] {
         let states = all.each_ref().map(|process| process.state::<String, u64>(operator).unwrap());

@@ -1,6 +1,6 @@
 //! Partitions and topics that are added while a task is down.
 
-use millpond::RunningCluster;
+use millpond::Running;
 use millpond::kafka::StartingOffsets;
 use millpond::prelude::*;
 use millpond_chaos::{LIMIT, Outgoing, Producer, wait_until};
@@ -16,7 +16,7 @@ fn copy(
     app: &TwoTasks,
     source: impl Fn() -> KafkaSource + Send + Sync + 'static,
     output: &'static str,
-) -> RunningCluster {
+) -> Running {
     let running = app.start(move |graph| {
         let source = source().starting_offsets(StartingOffsets::Latest);
         graph.source("lines", source.utf8()).sink("out", KafkaSink::to(brokers(), output));

@@ -1,7 +1,7 @@
 //! Another number of tasks, with shuffles and positions in a real Kafka.
 
 use millpond::prelude::*;
-use millpond::{Cluster, RunningCluster};
+use millpond::{Cluster, Running};
 use millpond_chaos::broker::unique_name;
 use millpond_chaos::{LIMIT, Outgoing, Producer, wait_until};
 use tempfile::TempDir;
@@ -16,7 +16,7 @@ fn four_tasks_continue_two_and_every_word_is_counted_once() {
     let (old, new) = (unique_name("two"), unique_name("four"));
     let cluster =
         |id: &str, tasks| crate::cluster().tasks(tasks).checkpoints(place.path().join(id).display().to_string());
-    let start = |id: &str, cluster_of_id: Cluster| -> RunningCluster {
+    let start = |id: &str, cluster_of_id: Cluster| -> Running {
         let builder = StreamingContext::builder(id).directory(place.path().join(unique_name("machine")));
         let builder = builder.batch_interval(milliseconds(200)).cluster(cluster_of_id);
         let builder = if id == new { builder.rescale_from(&old, cluster(&old, 2)) } else { builder };

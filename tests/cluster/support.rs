@@ -4,7 +4,7 @@ use std::ops::Range;
 use std::task::{Context, Waker};
 
 use millpond::prelude::*;
-use millpond::{Cluster, ClusterContext, Result, RunningCluster};
+use millpond::{Cluster, StreamingContext, Result, Running};
 use millpond_chaos::broker::{KafkaBroker, unique_name};
 use millpond_chaos::{LIMIT, read_committed, wait_until};
 use rdkafka::admin::{AdminClient, AdminOptions, NewPartitions};
@@ -43,7 +43,7 @@ impl TwoTasks {
     }
 
     /// Opens both tasks with an empty directory.
-    pub(crate) fn open(&self, describe: impl Fn(&Graph<'_>) + Send + Sync + 'static) -> Result<ClusterContext> {
+    pub(crate) fn open(&self, describe: impl Fn(&Graph<'_>) + Send + Sync + 'static) -> Result<StreamingContext> {
         self.open_only(0..2, describe)
     }
 
@@ -52,7 +52,7 @@ impl TwoTasks {
         &self,
         tasks: Range<u32>,
         describe: impl Fn(&Graph<'_>) + Send + Sync + 'static,
-    ) -> Result<ClusterContext> {
+    ) -> Result<StreamingContext> {
         self.open_on(crate::cluster().member_address(format!("host-{}:80", tasks.start)).only(tasks), describe)
     }
 
@@ -61,7 +61,7 @@ impl TwoTasks {
         &self,
         cluster: Cluster,
         describe: impl Fn(&Graph<'_>) + Send + Sync + 'static,
-    ) -> Result<ClusterContext> {
+    ) -> Result<StreamingContext> {
         let cluster = cluster.tasks(2).checkpoints(self.place.path().join("checkpoints").display().to_string());
         let builder =
             StreamingContext::builder(&self.application).directory(self.place.path().join(unique_name("machine")));
@@ -71,8 +71,8 @@ impl TwoTasks {
         })
     }
 
-    pub(crate) fn start(&self, describe: impl Fn(&Graph<'_>) + Send + Sync + 'static) -> RunningCluster {
-        let running = self.open(describe).and_then(ClusterContext::start).unwrap();
+    pub(crate) fn start(&self, describe: impl Fn(&Graph<'_>) + Send + Sync + 'static) -> Running {
+        let running = self.open(describe).and_then(StreamingContext::start).unwrap();
         running.await_tasks(2, LIMIT).unwrap();
         running
     }
@@ -87,7 +87,7 @@ pub(crate) fn values(topic: &str, count: usize) -> Vec<String> {
 }
 
 /// Returns the error that ends a process.
-pub(crate) fn failure(running: RunningCluster) -> String {
+pub(crate) fn failure(running: Running) -> String {
     let (sender, ended) = std::sync::mpsc::channel();
     std::thread::spawn(move || sender.send(running.await_termination()));
     ended.recv_timeout(LIMIT).expect("it ends").unwrap_err().to_string()

@@ -7,7 +7,7 @@ use std::time::Duration;
 use millpond::event::Watermarks;
 use millpond::prelude::*;
 use millpond::source::PartitionedSource;
-use millpond::{Builder, InCluster, RunningCluster, StateBackend};
+use millpond::{Builder, InCluster, Running, StateBackend};
 use millpond_connector::cluster::{ClusterStorage, MemoryTasks};
 use millpond_connector::files::MemoryFiles;
 use millpond_testkit::Collection;
@@ -32,14 +32,14 @@ fn counted<'g>(pairs: Pairs<'g>, name: &str) -> Pairs<'g> {
 
 /// A process on a machine of its own. Dropping it is like a kill.
 struct Process {
-    running: RunningCluster,
+    running: Running,
     _disk: TempDir,
 }
 
 impl Deref for Process {
-    type Target = RunningCluster;
+    type Target = Running;
 
-    fn deref(&self) -> &RunningCluster {
+    fn deref(&self) -> &Running {
         &self.running
     }
 }

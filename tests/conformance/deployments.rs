@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 
 use millpond::prelude::*;
 use millpond::source::PartitionedSource;
-use millpond::{Builder, InCluster, RunningCluster};
+use millpond::{Builder, InCluster, Running};
 use millpond_connector::cluster::{ClusterStorage, MemoryTasks};
 use millpond_connector::files::FileStore;
 use millpond_testkit::Collection;
@@ -35,7 +35,7 @@ fn until(what: &str, holds: impl Fn() -> bool) {
 }
 
 #[track_caller]
-fn await_parked(process: &RunningCluster, task: usize, why: &str) {
+fn await_parked(process: &Running, task: usize, why: &str) {
     until(why, || process.status().tasks[task].parked.as_ref().is_some_and(|parked| parked.contains(why)));
 }
 
@@ -65,7 +65,7 @@ impl Sums {
     }
 
     /// The output has the version. Version `more` keeps more state, and takes what is no number for 0.
-    fn run(&self, builder: Builder<InCluster>, version: &'static str) -> RunningCluster {
+    fn run(&self, builder: Builder<InCluster>, version: &'static str) -> Running {
         let (lines, out) = (self.lines.clone(), self.out.clone());
         let context = builder.open(move |graph| {
             let lines = lines.clone();
@@ -83,7 +83,7 @@ impl Sums {
         context.and_then(|context| context.start()).expect("it starts")
     }
 
-    fn start(&self, machine: &str, version: &'static str) -> RunningCluster {
+    fn start(&self, machine: &str, version: &'static str) -> Running {
         self.run(self.builder(machine, version), version)
     }
 
@@ -262,7 +262,7 @@ fn a_standby_takes_over_while_the_store_is_away() {
 #[test]
 fn a_process_is_ready_once_it_can_write_to_the_store_of_the_others_and_all_tasks_run() {
     let mut sums = Sums::new();
-    let lacks = |process: &RunningCluster, what: &str| {
+    let lacks = |process: &Running, what: &str| {
         until(what, || process.await_ready(Duration::ZERO).expect_err("not ready").to_string().contains(what));
         assert_eq!(process.console().respond(&millpond::console::Request::get("/readyz")).status, 503);
     };

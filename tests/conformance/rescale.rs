@@ -9,7 +9,7 @@ use millpond::event::Watermarks;
 use millpond::prelude::*;
 use millpond::sink::{Cursor, Guarantee, Records, Sink, SinkStart, SourcePositions};
 use millpond::source::PartitionedSource;
-use millpond::{Builder, ClusterContext, ErrorKind, InCluster, RunningCluster, StateBackend};
+use millpond::{Builder, StreamingContext, ErrorKind, InCluster, Running, StateBackend};
 use millpond_connector::cluster::{ClusterStorage, MemoryTasks};
 use millpond_connector::files::MemoryFiles;
 use millpond_testkit::{CollectingSink, Collection};
@@ -47,7 +47,7 @@ fn with_window(clicks: DStream<'_, Click>, out: &Collection) {
 
 /// Stops what a failed test has left running, which would slow down the others.
 #[derive(Default)]
-struct Started(Mutex<Vec<RunningCluster>>);
+struct Started(Mutex<Vec<Running>>);
 
 impl Drop for Started {
     fn drop(&mut self) {
@@ -98,7 +98,7 @@ impl Application {
         self.before.iter().fold(builder, |builder, (id, storage)| builder.rescale_from(id, storage.clone()))
     }
 
-    fn open(&self, tasks: Range<u32>, machine: &str) -> millpond::Result<ClusterContext> {
+    fn open(&self, tasks: Range<u32>, machine: &str) -> millpond::Result<StreamingContext> {
         let (clicks, out, pipeline) = (self.clicks.clone(), self.out.clone(), self.pipeline);
         self.builder(tasks, machine).open(move |graph| {
             let clicks = clicks.clone();
@@ -107,14 +107,14 @@ impl Application {
         })
     }
 
-    fn start(&self, tasks: Range<u32>, machine: &str) -> RunningCluster {
+    fn start(&self, tasks: Range<u32>, machine: &str) -> Running {
         let running = self.open(tasks.clone(), machine).unwrap().start().unwrap();
         self.started.0.lock().unwrap().push(running.clone());
         running.await_tasks(tasks.len(), LIMIT).unwrap();
         running
     }
 
-    fn start_all(&self, machine: &str) -> RunningCluster {
+    fn start_all(&self, machine: &str) -> Running {
         self.start(0..self.storage.count, machine)
     }
 

@@ -7,7 +7,7 @@ use std::time::{Instant, UNIX_EPOCH};
 use millpond::prelude::*;
 use millpond::sink::{Cursor, Encoded, Guarantee, Json, Records, Sink, SinkStart, SourcePositions};
 use millpond::source::PartitionedSource;
-use millpond::{Builder, ClusterContext, ErrorKind, InCluster, RunningCluster};
+use millpond::{Builder, StreamingContext, ErrorKind, InCluster, Running};
 use millpond_connector::cluster::{ClusterStorage, MemberSettings};
 use millpond_engine::testing::TestHooks;
 use millpond_testkit::{Collection, ManualClock};
@@ -25,11 +25,11 @@ fn wall_ms() -> u64 {
     UNIX_EPOCH.elapsed().expect("a time").as_millis() as u64
 }
 
-fn start(words: &WordCount, member: MemberSettings) -> RunningCluster {
+fn start(words: &WordCount, member: MemberSettings) -> Running {
     let machine = member.address.clone().expect("an address");
     words
         .open(&machine, ClusterStorage { member, ..words.storage.clone() })
-        .and_then(ClusterContext::start)
+        .and_then(StreamingContext::start)
         .expect("it starts")
 }
 
@@ -53,7 +53,7 @@ fn copying(
     out: &Collection,
     member: MemberSettings,
     suffix: &'static str,
-) -> (RunningCluster, Arc<AtomicU64>) {
+) -> (Running, Arc<AtomicU64>) {
     let (lines, out, calls) = (words.lines.clone(), out.clone(), Arc::new(AtomicU64::new(0)));
     let counted = calls.clone();
     let mut builder = single(words, member);
@@ -71,7 +71,7 @@ fn copying(
         source.filter(|line| !line.is_empty()).map(copy).sink("out", out.sink());
         Ok(())
     });
-    (context.and_then(ClusterContext::start).expect("it starts"), counted)
+    (context.and_then(StreamingContext::start).expect("it starts"), counted)
 }
 
 fn await_copied(out: &Collection, lines: usize) {
@@ -114,7 +114,7 @@ fn a_follower_that_fails_just_when_it_should_take_over_starts_again_and_its_proc
         source.filter(|line| !line.is_empty()).sink("out", sink.sink());
         Ok(())
     });
-    let two = context.and_then(ClusterContext::start).expect("it starts");
+    let two = context.and_then(StreamingContext::start).expect("it starts");
     let fail = told.recv_timeout(LIMIT).expect("the follower starts");
     one.stop().expect("it stops");
     until("the takeover", || {
@@ -141,7 +141,7 @@ fn a_planned_move_waits_for_a_commit_of_the_owner_and_takes_place_without_one() 
             source.sink("out", out.sink());
             Ok(())
         });
-        context.and_then(ClusterContext::start).expect("it starts")
+        context.and_then(StreamingContext::start).expect("it starts")
     };
     let one = start(member("one"));
     await_shares(&[&one], &[1]);
@@ -407,7 +407,7 @@ fn a_stop_waits_for_a_task_that_is_slow_to_start() {
         source.sink("out", Encoded(SlowToAnswer(tell.clone()), Json));
         Ok(())
     });
-    let running = context.and_then(ClusterContext::start).expect("it starts");
+    let running = context.and_then(StreamingContext::start).expect("it starts");
     assert_eq!(told.recv_timeout(LIMIT), Ok("asked"));
     running.stop_gracefully().expect("it stops");
     assert_eq!(told.try_recv(), Ok("closed"));

@@ -10,7 +10,7 @@ use std::time::{Duration, Instant};
 
 use millpond::prelude::*;
 use millpond::source::{OwnedRecord, PartitionedLog, PartitionedSource, Queue, QueueSource};
-use millpond::{ClusterContext, ErrorKind, RunningCluster};
+use millpond::{StreamingContext, ErrorKind, Running};
 use millpond_connector::cluster::{ClusterStorage, MemoryTasks};
 use millpond_connector::files::MemoryFiles;
 use millpond_testkit::Collection;
@@ -77,7 +77,7 @@ impl WordCount {
         self.place.path().join(machine)
     }
 
-    pub(crate) fn open(&self, machine: &str, storage: ClusterStorage) -> millpond::Result<ClusterContext> {
+    pub(crate) fn open(&self, machine: &str, storage: ClusterStorage) -> millpond::Result<StreamingContext> {
         let (lines, counts) = (self.lines.clone(), self.counts.clone());
         StreamingContext::builder("words")
             .directory(self.directory(machine))
@@ -99,8 +99,8 @@ impl WordCount {
             })
     }
 
-    pub(crate) fn start(&self, machine: &str) -> RunningCluster {
-        self.open(machine, self.storage.clone()).and_then(ClusterContext::start).expect("it starts")
+    pub(crate) fn start(&self, machine: &str) -> Running {
+        self.open(machine, self.storage.clone()).and_then(StreamingContext::start).expect("it starts")
     }
 
     /// Writes lines with one new word and one that they share.
@@ -144,7 +144,7 @@ impl WordCount {
 }
 
 /// Waits until the processes have these numbers of tasks.
-pub(crate) fn await_shares(processes: &[&RunningCluster], shares: &[usize]) {
+pub(crate) fn await_shares(processes: &[&Running], shares: &[usize]) {
     let since = Instant::now();
     let found = || processes.iter().map(|process| process.tasks().len()).collect::<Vec<_>>();
     while found() != shares {
@@ -200,7 +200,7 @@ fn a_program_can_choose_its_tasks() {
     let mut words = WordCount::new();
     let start = |machine, only| {
         let storage = ClusterStorage { only: Some(only), ..words.storage.clone() };
-        words.open(machine, storage).and_then(ClusterContext::start).expect("it starts")
+        words.open(machine, storage).and_then(StreamingContext::start).expect("it starts")
     };
     let (one, two) = (start("one", 0..3), start("two", 3..4));
     await_shares(&[&one, &two], &[3, 1]);
@@ -220,7 +220,7 @@ fn refused(describe: impl Fn(DStream<'_, String>) + Send + Sync + 'static) -> St
     opened(describe).expect_err("it is refused").to_string()
 }
 
-fn opened(describe: impl Fn(DStream<'_, String>) + Send + Sync + 'static) -> millpond::Result<ClusterContext> {
+fn opened(describe: impl Fn(DStream<'_, String>) + Send + Sync + 'static) -> millpond::Result<StreamingContext> {
     let words = WordCount::new();
     let builder = StreamingContext::builder("words").directory(words.directory("one")).cluster(words.storage.clone());
     let lines = words.lines.clone();
@@ -353,7 +353,7 @@ fn each_key_has_its_initial_state_in_one_task() {
             .sink("out", out.sink());
         Ok(())
     });
-    let running = opened.and_then(ClusterContext::start).expect("it starts");
+    let running = opened.and_then(StreamingContext::start).expect("it starts");
     await_shares(&[&running], &[4]);
     let since = Instant::now();
     let seen = || (0..TASKS).all(|task| words.counts.committed(&format!("out/{task}")).len() > 1);

@@ -8,7 +8,7 @@ use serde_json::Value;
 use crate::{PRODUCT, files, root};
 
 /// The folders of the engine, from the bottom. `lib.rs` and `simulation.rs` export what they have.
-const ENGINE: [&str; 11] = [
+const ENGINE: [&str; 12] = [
     "threads",
     "compute",
     "graph",
@@ -19,8 +19,7 @@ const ENGINE: [&str; 11] = [
     "inspect",
     "runtime",
     "context",
-    "cluster",
-];
+    "cluster", "handles"];
 
 #[test]
 fn each_folder_of_the_engine_imports_only_lower_ones() {

@@ -32,7 +32,7 @@ pub(crate) fn start(settings: Bound<'_, PyDict>, nodes: Vec<Py<PyDict>>, rig: Op
     };
     if let Some(cluster) = settings.part("cluster").map_err(raise)?.filter(|_| rig.is_none()) {
         let builder = in_cluster(&settings, &cluster).map_err(raise)?;
-        return detached(py, || builder.open(describe)?.start()).map(Running::of_cluster);
+        return detached(py, || builder.open(describe)?.start()).map(|running| Running::new(running, true));
     }
     let store = settings
         .optional::<String>("store")
@@ -54,7 +54,7 @@ pub(crate) fn start(settings: Bound<'_, PyDict>, nodes: Vec<Py<PyDict>>, rig: Op
         }
         opened => opened,
     };
-    detached(py, || context?.start()).map(Running::of_one)
+    detached(py, || context?.start()).map(|running| Running::new(running, false))
 }
 
 /// What is needed, its command, and whether it is met.

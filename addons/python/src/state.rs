@@ -5,7 +5,7 @@ use std::sync::{Mutex, PoisonError};
 
 use millpond::collections::{Collection, CollectionSize, List};
 use millpond::rdd::Value;
-use millpond::state::{ClusterState, LiveState};
+use millpond::state::LiveState;
 use millpond::{Datum, Result};
 use pyo3::prelude::*;
 use pyo3::types::PyList;
@@ -17,7 +17,6 @@ use crate::futures::poll_once;
 use crate::gil::DroppedDetached;
 use crate::graph;
 use crate::keys::{KeyType, with_key_type};
-use crate::running::Kind;
 
 /// The state of an operator, without its types.
 #[pyclass(frozen, module = "millpond._millpond")]
@@ -48,9 +47,7 @@ trait Read: std::any::Any + Send + Sync {
     fn get(&self, keys: Vec<Datum>) -> Result<Vec<Datum>>;
 
     fn ask(&self, key: Datum) -> Answer;
-    fn owner(&self, _key: Datum) -> Result<Option<String>> {
-        Ok(None)
-    }
+    fn owner(&self, key: Datum) -> Result<Option<String>>;
 
     /// Passes on each key with its state.
     fn scan(&self, limit: u64, each: &mut dyn FnMut(Datum, Datum)) -> Result<()>;
@@ -93,6 +90,10 @@ impl<K: KeyType + Sync, S: StateType> Read for LiveState<K, S> {
         Ok(self.get_many(&keys)?.into_inner().into_iter().map(or_none).collect())
     }
 
+    fn owner(&self, key: Datum) -> Result<Option<String>> {
+        self.owner_of(&K::of(key)?)
+    }
+
     fn scan(&self, limit: u64, each: &mut dyn FnMut(Datum, Datum)) -> Result<()> {
         let scanned = LiveState::scan(self).limit(limit).for_each(|key, state| {
             each(key.datum(), state.datum());
@@ -102,31 +103,8 @@ impl<K: KeyType + Sync, S: StateType> Read for LiveState<K, S> {
     }
 }
 
-impl<K: KeyType + Sync, S: StateType> Read for ClusterState<K, S> {
-    fn ask(&self, key: Datum) -> Answer {
-        let state = self.clone();
-        Box::pin(async move { state.get_async(&K::of(key)?).await.map(or_none) })
-    }
-
-    fn get(&self, keys: Vec<Datum>) -> Result<Vec<Datum>> {
-        let keys: Vec<K> = keys.into_iter().map(K::of).collect::<Result<_>>()?;
-        Ok(self.get_many(&keys)?.into_iter().map(or_none).collect())
-    }
-
-    fn owner(&self, key: Datum) -> Result<Option<String>> {
-        self.owner_of(&K::of(key)?)
-    }
-
-    fn scan(&self, limit: u64, each: &mut dyn FnMut(Datum, Datum)) -> Result<()> {
-        self.for_each(limit, |key, state| {
-            each(key.datum(), state.datum());
-            Ok(())
-        })
-    }
-}
-
 impl State {
-    pub(crate) fn of(running: &Kind, name: &str, key_type: &str, is_count: bool) -> Result<State> {
+    pub(crate) fn of(running: &millpond::Running, name: &str, key_type: &str, is_count: bool) -> Result<State> {
         if key_type == "collection" {
             return State::typed::<Datum, CollectionSize>(running, name);
         }
@@ -139,21 +117,12 @@ impl State {
     fn lend<C: Collection + Entries>(&self, key: &Datum, function: Function) -> Result<Datum> {
         let (state, read) =
             (&**self.0 as &dyn std::any::Any, move |collection: &mut C| lend(collection, &function, &[]));
-        match (
-            state.downcast_ref::<LiveState<Datum, CollectionSize>>(),
-            state.downcast_ref::<ClusterState<Datum, CollectionSize>>(),
-        ) {
-            (Some(state), _) => state.read(key, read)?,
-            (_, Some(state)) => state.read(key, read)?,
-            _ => Err(crate::arguments::unknown("read")),
-        }
+        let state = state.downcast_ref::<LiveState<Datum, CollectionSize>>();
+        state.ok_or_else(|| crate::arguments::unknown("read"))?.read(key, read)?
     }
 
-    fn typed<K: KeyType + Sync, S: StateType>(running: &Kind, name: &str) -> Result<State> {
-        Ok(State(DroppedDetached::new(match running {
-            Kind::One(running) => Box::new(running.state::<K, S>(name)?),
-            Kind::Cluster(cluster) => Box::new(cluster.state::<K, S>(name)?),
-        })))
+    fn typed<K: KeyType + Sync, S: StateType>(running: &millpond::Running, name: &str) -> Result<State> {
+        Ok(State(DroppedDetached::new(Box::new(running.state::<K, S>(name)?))))
     }
 }
 

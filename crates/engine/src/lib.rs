@@ -15,13 +15,15 @@
 //! | `observe` | status, metrics and listeners |
 //! | `inspect` | reads a directory from outside |
 //! | `runtime` | the threads that carry out what `protocol` decides |
-//! | `context` | `Builder` and `Running`, which users hold |
+//! | `context` | `Builder`, and the life of one context |
 //! | `cluster` | a process that runs several contexts, as its share of an application |
+//! | `handles` | `StreamingContext`, `Running` and `LiveState`, which users hold |
 
 mod cluster;
 mod compute;
 mod context;
 mod graph;
+mod handles;
 pub mod inspect;
 mod observe;
 mod operators;
@@ -32,15 +34,15 @@ pub mod simulation;
 mod storage;
 mod threads;
 
-pub use cluster::{ClusterContext, ClusterStatus, InCluster, MemberStatus, RunningCluster, TaskMove, TaskStatus};
+pub use cluster::{ClusterStatus, InCluster, MemberStatus, TaskMove, TaskStatus};
 pub use compute::batch::{self, BatchContext, Broadcast};
 pub use compute::exec::{Accumulator, Speculation};
 pub use compute::rdd::{self, Rdd};
 pub use context::builder::Builder;
-pub use context::running::Running;
 #[doc(hidden)]
 pub use context::supervisor::notify_systemd;
-pub use context::{StreamingContext, testing};
+pub use context::testing;
+pub use handles::{Running, StreamingContext};
 pub use millpond_state::StateBackend;
 pub use observe::listen;
 pub use observe::status::{ContextState, Progress};
@@ -64,8 +66,8 @@ pub mod console {
 
 /// Reading the state of a running context.
 pub mod state {
-    pub use crate::cluster::ClusterState;
-    pub use crate::context::live_state::{AsOf, Get, GetMany, LiveState, Scan};
+    pub use crate::handles::LiveState;
+    pub use crate::context::live_state::{AsOf, Get, GetMany, Scan};
 }
 
 /// [`DStream`], a sequence of `Rdd`s with one per batch, and the [`Graph`] in which streams are described.

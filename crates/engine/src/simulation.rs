@@ -6,9 +6,8 @@
 
 use std::sync::Arc;
 
-use crate::context::StreamingContext;
+use crate::handles::{Either, Running, StreamingContext};
 use crate::context::builder::Builder;
-use crate::context::running::Running;
 pub use crate::threads::actor::{Actor, Simulator};
 use millpond_connector::error::Result;
 pub use millpond_connector::guard::Death;
@@ -24,10 +23,16 @@ pub fn simulate(builder: Builder, simulator: Arc<dyn Simulator>) -> Builder {
 /// # Errors
 /// Never fails in a simulation.
 pub fn begin(context: StreamingContext) -> Result<Running> {
-    context.spawn()
+    match context.0 {
+        Either::Alone(context) => Ok(Running(Either::Alone(context.spawn()?))),
+        cluster => StreamingContext(cluster).start(),
+    }
 }
 
 /// Requests a graceful stop without waiting for it.
 pub fn begin_graceful_stop(running: &Running) {
-    running.ask_to_stop();
+    match &running.0 {
+        Either::Alone(context) => context.ask_to_stop(),
+        Either::Cluster(process) => process.ask_to_stop(),
+    }
 }

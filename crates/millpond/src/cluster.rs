@@ -177,7 +177,7 @@ impl Cluster {
     }
 
     /// Sets the address at which clients reach this process. Millpond does not listen there. It names the address in the console, and
-    /// when another process is asked for [state](crate::RunningCluster::state) that is here. Default: host name and process id.
+    /// when another process is asked for [state](crate::Running::state) that is here. Default: host name and process id.
     ///
     /// ```
     /// let cluster = millpond::Cluster::on("kafka:9092").member_address("10.0.0.3:8080");

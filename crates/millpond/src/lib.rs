@@ -17,9 +17,9 @@ pub use millpond_connector::{
     milliseconds, minutes, seconds,
 };
 pub use millpond_engine::{
-    Accumulator, BatchContext, Broadcast, Builder, ClusterContext, ClusterStatus, ContextState, DStream, Difference,
+    Accumulator, BatchContext, Broadcast, Builder, ClusterStatus, ContextState, DStream, Difference,
     Epoch, Feed, Graph, Grouped, InCluster, Lagged, MaterializedTable, MemberStatus, MissedSlides, Pending, Progress,
-    Rdd, Running, RunningCluster, Speculation, State, StateBackend, StreamingContext, Subscription, Summand, TaskMove,
+    Rdd, Running, Speculation, State, StateBackend, StreamingContext, Subscription, Summand, TaskMove,
     TaskStatus, Values, VersionedTable, calls, listen, orders, rate, rdd, stream,
 };
 #[cfg(feature = "kafka")]
@@ -96,7 +96,7 @@ pub mod collections {
 
 /// Reading the state of a running context.
 pub mod state {
-    pub use millpond_engine::state::{AsOf, ClusterState, Get, GetMany, LiveState, Scan};
+    pub use millpond_engine::state::{AsOf, Get, GetMany, LiveState, Scan};
 }
 
 /// Where an application in a cluster keeps its state, for a storage of your own.

@@ -1,6 +1,6 @@
 //! Windows whose zero time changes, and inboxes whose tasks change.
 
-use millpond::RunningCluster;
+use millpond::Running;
 use millpond_connector::clock::SystemClock;
 
 use super::*;
@@ -28,7 +28,7 @@ impl Clock for ManualBatches {
 
 impl Application {
     /// Starts a process with all tasks.
-    fn start_process(&mut self, before: Option<&ClusterStorage>) -> RunningCluster {
+    fn start_process(&mut self, before: Option<&ClusterStorage>) -> Running {
         let (machine, count) = (Arc::new(TempDir::new().unwrap()), self.storage.count);
         let builder = self.builder(&machine).clock(Arc::new(ManualBatches(self.clock.clone())));
         let builder = builder.cluster(ClusterStorage { only: Some(0..count), ..self.storage.clone() });
@@ -40,7 +40,7 @@ impl Application {
     }
 
     /// Continues with more tasks. Returns their process, and the output of the old ones.
-    fn rescale(&mut self, old: RunningCluster, count: u32) -> (RunningCluster, Vec<Pair>) {
+    fn rescale(&mut self, old: Running, count: u32) -> (Running, Vec<Pair>) {
         old.stop_gracefully().unwrap();
         let output = self.output("out");
         let before = std::mem::replace(&mut self.storage, storage(count));
@@ -59,7 +59,7 @@ fn tumbling<'g>(pairs: Pairs<'g>, _: &Collection) -> Pairs<'g> {
 }
 
 /// Returns a running application that has just put out a window by its own zero time, and the number of its records.
-fn after_own_slide(app: &mut Application) -> (RunningCluster, u64) {
+fn after_own_slide(app: &mut Application) -> (Running, u64) {
     let (process, mut count) = (app.start_process(None), 0);
     until("a slide", || {
         app.write([(count, 1)]);

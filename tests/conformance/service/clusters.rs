@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::Ordering;
 
 use millpond::source::PartitionedSource;
-use millpond::{ClusterStatus, Feed, RunningCluster};
+use millpond::{ClusterStatus, Feed, Running};
 use millpond_connector::cluster::{ClusterStorage, MemoryTasks};
 use millpond_connector::files::MemoryFiles;
 
@@ -31,7 +31,7 @@ impl Application {
         &self,
         machine: &str,
         pipeline: impl Fn(Pairs<'_>, &Collection) + Send + Sync + 'static,
-    ) -> RunningCluster {
+    ) -> Running {
         self.start_with(self.storage.clone(), machine, pipeline)
     }
 
@@ -40,7 +40,7 @@ impl Application {
         storage: ClusterStorage,
         machine: &str,
         pipeline: impl Fn(Pairs<'_>, &Collection) + Send + Sync + 'static,
-    ) -> RunningCluster {
+    ) -> Running {
         let (clicks, out) = (self.clicks.clone(), self.bench.collection.clone());
         let builder = StreamingContext::builder("pay").directory(self.bench.directory.path().join(machine));
         let builder =

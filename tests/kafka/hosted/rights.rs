@@ -7,7 +7,7 @@ use std::sync::LazyLock;
 
 use millpond::prelude::*;
 use millpond::source::SocketSource;
-use millpond::{Builder, Cluster, InCluster, Needs, Result, RunningCluster};
+use millpond::{Builder, Cluster, InCluster, Needs, Result, Running};
 use millpond_chaos::broker::unique_name;
 use millpond_chaos::{LIMIT, Outgoing, Producer, read_committed, wait_until};
 use tempfile::TempDir;
@@ -98,7 +98,7 @@ impl App {
         self.builder().cluster(Cluster::over(&self.kafka).tasks(2).checkpoints(store))
     }
 
-    fn start(&self) -> Result<RunningCluster> {
+    fn start(&self) -> Result<Running> {
         self.cluster().open(self.pipeline())?.start()
     }
 

@@ -5,7 +5,7 @@ use std::ops::Deref;
 
 use millpond::event::Watermarks;
 use millpond::source::{Pusher, ReceiverSource, channel, requests};
-use millpond::{Builder, ErrorKind, InCluster, Result, RunningCluster, StateBackend};
+use millpond::{Builder, ErrorKind, InCluster, Result, Running, StateBackend};
 use millpond_connector::block_on;
 use millpond_engine::save_cluster;
 use tempfile::TempDir;
@@ -33,14 +33,14 @@ fn keys() -> Vec<String> {
 /// Dropping it is like the loss of its machine.
 #[derive(Debug)]
 struct Process {
-    running: RunningCluster,
+    running: Running,
     _disk: TempDir,
 }
 
 impl Deref for Process {
-    type Target = RunningCluster;
+    type Target = Running;
 
-    fn deref(&self) -> &RunningCluster {
+    fn deref(&self) -> &Running {
         &self.running
     }
 }

@@ -5,7 +5,7 @@ use std::sync::{Arc, Mutex};
 use std::time::Instant;
 
 use millpond::source::{Pusher, channel};
-use millpond::{Builder, RunningCluster, StateBackend};
+use millpond::{Builder, Running, StateBackend};
 use millpond_connector::clock::{Clock, SystemClock};
 use millpond_connector::cluster::task_of_record_key;
 use millpond_test_support::{repetitions, seed};
@@ -50,7 +50,7 @@ impl Clock for ManualBatches {
 /// Dropping it is like a kill.
 enum Process {
     Alone(Running),
-    Member(RunningCluster),
+    Member(Running),
 }
 
 impl Process {

@@ -1,7 +1,7 @@
 //! A cluster of three tasks in the Kafka fixture, which has continued one of two tasks after the first round.
 
 use millpond::prelude::*;
-use millpond::{Cluster, RunningCluster};
+use millpond::{Cluster, Running};
 use millpond_chaos::broker::KafkaBroker;
 use millpond_upgrade::{Fixture, LIMIT};
 
@@ -23,7 +23,7 @@ pub(crate) fn program(program: &Program) {
     }
 }
 
-fn start(program: &Program, name: &str) -> RunningCluster {
+fn start(program: &Program, name: &str) -> Running {
     let (program, brokers) = (Program { name: name.into(), ..program.clone() }, program.servers[0].clone());
     let cluster = |name: &str, tasks| {
         let checkpoints = std::path::absolute(format!("{name}-checkpoints")).unwrap().display().to_string();

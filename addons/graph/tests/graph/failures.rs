@@ -4,7 +4,7 @@ use std::ops::Range;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Instant;
 
-use millpond::ClusterContext;
+use millpond::StreamingContext;
 use millpond::prelude::*;
 use millpond::source::{OwnedRecord, PartitionedLog, PartitionedSource, Queue};
 use millpond_connector::cluster::{ClusterStorage, MemoryTasks};
@@ -75,7 +75,7 @@ impl PartitionedLog for Numbers {
 }
 
 /// Opens three tasks that share the edges of a path.
-fn cluster(place: &TempDir, name: &'static str, gathers: bool, out: Collection) -> millpond::Result<ClusterContext> {
+fn cluster(place: &TempDir, name: &'static str, gathers: bool, out: Collection) -> millpond::Result<StreamingContext> {
     let storage = ClusterStorage { count: 3, ..ClusterStorage::new(MemoryTasks::new(), MemoryFiles::new()) };
     let builder = StreamingContext::builder("path").directory(place.path()).batch_interval(milliseconds(100));
     builder.cluster(storage).open(move |graph| {

@@ -8,7 +8,7 @@ use millpond::cluster_storage::{ClusterStorage, MemoryTasks, Task};
 use millpond::files::MemoryFiles;
 use millpond::prelude::*;
 use millpond::source::{OwnedRecord, PartitionedLog, PartitionedSource, Relay, RelayWriter, Source};
-use millpond::{ClusterContext, Error, Result, RunningCluster};
+use millpond::{StreamingContext, Error, Result, Running};
 use millpond_ml::prelude::*;
 use millpond_ml::{Deploy, Deployment};
 use millpond_testkit::Collection;
@@ -86,7 +86,7 @@ impl Application {
     }
 
     /// The pipeline gets the number 1 for each record.
-    fn open(&self, machine: &str, pipeline: Pipeline) -> Result<ClusterContext> {
+    fn open(&self, machine: &str, pipeline: Pipeline) -> Result<StreamingContext> {
         let (input, out, mut storage) = (self.input.clone(), self.out.clone(), self.storage.clone());
         storage.member.program_version = Some("1".into());
         let builder = StreamingContext::builder("models").directory(self.place.path().join(machine));
@@ -122,7 +122,7 @@ fn wait_until(condition: &dyn Fn() -> bool) {
     }
 }
 
-fn all_have(running: &RunningCluster, version: &str) -> bool {
+fn all_have(running: &Running, version: &str) -> bool {
     let deployed = |task: &Running| task.state::<(), Deployment>("model").ok()?.get(&()).ok()?;
     running.tasks().values().filter_map(deployed).filter(|deployed| deployed.version() == Some(version)).count() == 3
 }

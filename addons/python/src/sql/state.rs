@@ -18,7 +18,7 @@ use crate::columns::program;
 use crate::convert;
 use crate::function::{Function, detached, raised};
 use crate::gil::DroppedDetached;
-use crate::running::{Kind, Running};
+use crate::running::Running;
 
 #[pyclass(frozen, module = "millpond._millpond")]
 pub(crate) struct StateTables {
@@ -73,23 +73,20 @@ impl StateTables {
     }
 
     fn mount(&self, py: Python<'_>, running: &Running) -> PyResult<()> {
-        let in_cluster = |_| {
-            Error::configuration(
-                "the console of a cluster has no SQL. Use StateTables(running).query in a route of your own",
-            )
-        };
-        detached(py, || millpond_sql::mount_tables(&running.one().map_err(in_cluster)?.console(), self.tables.clone()))
+        detached(py, || {
+            if running.is_cluster {
+                return Err(Error::configuration(
+                    "the console of a cluster has no SQL. Use StateTables(running).query in a route of your own",
+                ));
+            }
+            millpond_sql::mount_tables(&running.handle.console(), self.tables.clone())})
     }
 }
 
 fn open(arguments: &Arguments<'_>) -> Result<millpond_sql::StateTables> {
     let mut tables =
-        match arguments.optional::<Bound<'_, Running>>("running")?.as_ref().map(|running| running.get().kind()) {
-            Some(Kind::Cluster(running)) => millpond_sql::StateTables::of_cluster(running)?,
-            Some(Kind::One(running)) => {
-                let missing = || Error::configuration("SQL over state needs an application with a directory");
-                millpond_sql::StateTables::new(running.console().directory().ok_or_else(missing)?)?
-            }
+        match arguments.optional::<Bound<'_, Running>>("running")? {
+            Some(running) => millpond_sql::StateTables::of_cluster(&running.get().handle)?,
             None => millpond_sql::StateTables::new(arguments.get::<PathBuf>("directory")?)?,
         };
     for (name, directory) in arguments.get::<Vec<(String, PathBuf)>>("attach")? {

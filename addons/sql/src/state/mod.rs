@@ -23,7 +23,7 @@ use datafusion::common::ParamValues;
 use datafusion::logical_expr::LogicalPlan;
 use datafusion::prelude::SessionContext;
 use millpond::inspect::{SavedState, read_state};
-use millpond::{Error, Result, RunningCluster};
+use millpond::{Error, Result, Running};
 
 use self::worker::{Job, Slots};
 use crate::engine;
@@ -68,7 +68,7 @@ pub struct StateTables {
 #[derive(Clone, Debug)]
 enum Place {
     Directory(PathBuf),
-    Cluster(RunningCluster),
+    Cluster(Running),
 }
 
 impl Place {
@@ -101,7 +101,7 @@ impl StateTables {
     ///
     /// # Errors
     /// The same as [`new`](Self::new).
-    pub fn of_cluster(running: &RunningCluster) -> Result<Self> {
+    pub fn of_cluster(running: &Running) -> Result<Self> {
         Self::of(Place::Cluster(running.clone()))
     }
 

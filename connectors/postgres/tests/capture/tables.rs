@@ -98,7 +98,7 @@ fn a_cluster_continues_on_another_machine_and_truncate_reaches_every_task() {
         running.await_tasks(2, LIMIT).unwrap();
         running
     };
-    let await_table = |running: &millpond::RunningCluster| {
+    let await_table = |running: &millpond::Running| {
         let (state, expected) = (running.state::<i64, Order>("orders.table").unwrap(), shop.select());
         until("the table", || (1..=40).all(|id| state.get(&id).is_ok_and(|row| row.as_ref() == expected.get(&id))));
     };

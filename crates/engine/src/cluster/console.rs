@@ -45,26 +45,13 @@ impl ClusterMember for Shown {
 }
 
 impl RunningCluster {
-    /// Returns the console without a server, like [`Running::console`](crate::Running::console).
-    ///
-    /// ```
-    /// # fn f(running: &millpond::RunningCluster) {
-    /// let request = millpond::console::Request::get("/cluster").with_header("Host", "localhost");
-    /// assert_eq!(running.console().respond(&request).status, 200);
-    /// # }
-    /// ```
-    pub fn console(&self) -> Console {
+    /// Returns the console without a server, like `Running::console`.
+    pub(crate) fn console(&self) -> Console {
         self.0.tasks.console.console(|access| Console::of_cluster(Arc::new(Shown(self.clone())), access))
     }
 
     /// Returns the address of the console, if it has a server.
-    ///
-    /// ```
-    /// # fn f(running: &millpond::RunningCluster) {
-    /// let url = running.console_address().map(|address| format!("http://{address}/"));
-    /// # }
-    /// ```
-    pub fn console_address(&self) -> Option<SocketAddr> {
+    pub(crate) fn console_address(&self) -> Option<SocketAddr> {
         self.0.lock().console_address
     }
 

@@ -10,7 +10,7 @@
 //! - `placement` decides what to do with each task, `process` is the thread that does it, `slot` the thread of each task
 //! - `verdict` decides what the error of a task means for the process, and `ready` when the process is ready
 //! - `questions` asks any task, through `peers` if another process has it; `listener` hears all tasks
-//! - `running` is the handle to the process, `state` reads keys and `saved` checkpoints, `status` describes the application, `console` shows it
+//! - `running` is the handle of the process, `state` reads keys and `saved` checkpoints, `status` describes the application, `console` shows it
 
 mod check;
 #[cfg(feature = "console")]
@@ -34,8 +34,8 @@ mod state;
 mod status;
 mod verdict;
 
-pub use context::ClusterContext;
+pub(crate) use context::ClusterContext;
 pub use open::InCluster;
-pub use running::RunningCluster;
-pub use state::ClusterState;
+pub(crate) use running::RunningCluster;
+pub(crate) use state::ClusterState;
 pub use status::{ClusterStatus, MemberStatus, TaskMove, TaskStatus};

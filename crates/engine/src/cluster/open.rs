@@ -5,13 +5,14 @@ use std::path::PathBuf;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
+use crate::graph::part_info::PartInfo;
 use super::context::ClusterContext;
 use super::listener::Shared;
 use super::peers::Port;
 use super::placement::Policy;
 use super::shuffles;
 use crate::context::builder::Builder;
-use crate::context::{StreamingContext, described};
+use crate::context::{OpenContext, described};
 use crate::protocol::role::RESTORING;
 use crate::protocol::settings::Settings;
 use crate::runtime::driver::resources::Resources;
@@ -167,32 +168,7 @@ impl Builder<InCluster> {
         self
     }
 
-    /// Checks the pipeline. `describe` runs for that, and again for each task that this process starts, so it may not give away what it has captured:
-    /// clone it inside.
-    ///
-    /// ```
-    /// use millpond::{Builder, ClusterContext, InCluster, source::PartitionedSource};
-    /// # use millpond::source::{OwnedRecord, PartitionedLog};
-    /// # struct Lines;
-    /// # impl PartitionedLog for Lines {
-    /// #     fn partitions(&mut self) -> millpond::Result<Vec<String>> { Ok(Vec::new()) }
-    /// #     fn fetch(&mut self, _: &str, _: i64, _: usize, _: std::time::Duration) -> millpond::Result<Vec<OwnedRecord>> { Ok(Vec::new()) }
-    /// #     fn ends(&mut self, _: &str) -> millpond::Result<std::ops::Range<i64>> { Ok(0..0) }
-    /// # }
-    ///
-    /// fn open(builder: Builder<InCluster>, prefix: String) -> millpond::Result<ClusterContext> {
-    ///     builder.open(move |graph| {
-    ///         let (lines, prefix) = (PartitionedSource::new("lines", || Ok(Lines)), prefix.clone());
-    ///         graph.source("lines", lines.utf8()).map(move |line| format!("{prefix}{line}")).print();
-    ///         Ok(())
-    ///     })
-    /// }
-    /// ```
-    ///
-    /// # Errors
-    /// - [`Configuration`](millpond_connector::ErrorKind::Configuration) if a setting or name is invalid, or if an operator would see only the records of
-    ///   one task. The message names the operator, and the line to add.
-    pub fn open(self, describe: impl Fn(&Graph<'_>) -> Result<()> + Send + Sync + 'static) -> Result<ClusterContext> {
+    pub(crate) fn open_process(self, describe: impl Fn(&Graph<'_>) -> Result<()> + Send + Sync + 'static) -> Result<ClusterContext> {
         let Builder {
             settings,
             clock,
@@ -260,6 +236,7 @@ impl Builder<InCluster> {
             homes: BTreeMap::new(),
             replicated: Vec::new(),
             fingerprint: Fingerprint::default(),
+            named: Vec::new(),
             hops: 0,
             port,
             resources,
@@ -309,6 +286,7 @@ impl Builder<InCluster> {
             (parts.graph.fingerprint, parts.shuffles.hops, parts.state.replicated);
         (tasks.readable, tasks.homes, tasks.after_commit) =
             (parts.state.readable, parts.graph.homes, parts.calls.after_commit);
+        tasks.named = parts.graph.named;
         Ok(ClusterContext { tasks: Arc::new(tasks) })
     }
 }
@@ -330,6 +308,7 @@ pub(super) struct Tasks {
     /// The parts that are the same in every task.
     pub(super) replicated: Vec<Arc<str>>,
     pub(super) fingerprint: Fingerprint,
+    pub(super) named: Vec<PartInfo>,
     /// The largest number of shuffles on the way of a record.
     pub(super) hops: usize,
     pub(super) port: Option<Port>,
@@ -391,7 +370,7 @@ impl Tasks {
     pub(super) fn open(
         &self,
         Joining { storage, settings, control, runtime }: Joining<'_>,
-    ) -> Result<StreamingContext> {
+    ) -> Result<OpenContext> {
         let builder = || Builder {
             settings: settings.clone(),
             resources: Resources { control: control.clone(), storage: Some(storage.clone()), ..self.resources.clone() },
@@ -404,10 +383,10 @@ impl Tasks {
             console: self.console.of_task(),
         };
         shuffles::open_task(&self.storage, &self.settings.application, |first_names| {
-            builder().open(|graph| {
+            builder().open_boxed(Box::new(|graph| {
                 graph.set_first_names(first_names);
                 (self.describe)(graph)
-            })
+            }))
         })
     }
 }

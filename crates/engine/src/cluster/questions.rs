@@ -11,8 +11,8 @@ use serde::{Deserialize, Serialize};
 
 use super::peers::{LIMIT_BYTES, Listener, Port, Server};
 use super::running::RunningCluster;
-use crate::context::live_state::{LiveState, TIMEOUT};
-use crate::context::running::Running;
+use crate::context::live_state::{TaskState, TIMEOUT};
+use crate::context::running::RunningContext;
 use crate::inspect;
 use crate::operators::calls::Fetch;
 use crate::threads::aside::on_threads;
@@ -42,7 +42,7 @@ pub(super) enum Question {
 
 #[derive(Default, Serialize, Deserialize)]
 pub(super) struct Answer {
-    batch_ms: u64,
+    pub(super) batch_ms: u64,
     /// The shape of the values.
     pub(super) shape: String,
     /// The keys of a scan.
@@ -57,7 +57,7 @@ fn may_pass(error: &Error) -> bool {
     !matches!(error.kind(), ErrorKind::Configuration | ErrorKind::Program)
 }
 
-fn answer(running: &Running, question: &Question, limit: Duration) -> Result<Answer> {
+fn answer(running: &RunningContext, question: &Question, limit: Duration) -> Result<Answer> {
     let readable = |name: &str| {
         let unknown =
             || Error::new(ErrorKind::Retry, format!("the version that runs the task has no operator `{name}`"));
@@ -68,21 +68,21 @@ fn answer(running: &Running, question: &Question, limit: Duration) -> Result<Ans
         Question::CatchUp => Ok(Answer { batch_ms: block_on(running.processed(limit))?.as_ms(), ..Answer::default() }),
         Question::Get { operator, keys } => {
             let (known, answer) = readable(operator)?;
-            let state = LiveState::<(), _>::of(known, known.encoded.clone(), running.live.clone()).timeout(limit);
-            Ok(Answer {
-                values: state.get_encoded(keys.iter().map(|key| KeyBytes::new(key)).collect())?.into_inner(),
-                ..answer
-            })
+            let state = TaskState::<(), _>::of(known, known.encoded.clone(), running.live.clone()).timeout(limit);
+            let found = state.get_encoded(keys.iter().map(|key| KeyBytes::new(key)).collect())?;
+            Ok(Answer { batch_ms: found.batch().as_ms(), values: found.into_inner(), ..answer })
         }
         Question::Entries { operator, key } => {
             let (known, answer) = readable(operator)?;
-            let state = LiveState::<(), _>::of(known, known.encoded.clone(), running.live.clone()).timeout(limit);
+            let state = TaskState::<(), _>::of(known, known.encoded.clone(), running.live.clone()).timeout(limit);
             let (shape, values) = state.entries(known, KeyBytes::new(key), LIMIT_BYTES / 2)?;
             Ok(Answer { shape: shape.into(), values, ..answer })
         }
         Question::Scan { operator, limit } => {
             let ((known, mut answer), mut bytes) = (readable(operator)?, 0);
-            inspect::read_state(&running.live.directory)?.scan_typed(
+            let saved = inspect::read_state(&running.live.directory)?;
+            answer.batch_ms = saved.batch().as_ms();
+            saved.scan_typed(
                 operator,
                 &*known.encoded,
                 &mut |key, value| {
@@ -111,18 +111,7 @@ impl RunningCluster {
     /// Waits until all pushes that any process has acknowledged so far are committed, also behind shuffles. Reads of state then
     /// include them. It takes one or two batches, and as many again for each shuffle in a row, or longer if a
     /// shuffle holds the records for a window. Returns the newest of their times.
-    ///
-    /// ```
-    /// # async fn f(running: millpond::RunningCluster, pusher: millpond::source::Pusher<u64>) -> millpond::Result<()> {
-    /// pusher.push(250).await?;
-    /// running.processed(millpond::seconds(30)).await?;
-    /// # Ok(())
-    /// # }
-    /// ```
-    ///
-    /// # Errors
-    /// [`ErrorKind::Retry`] after the timeout. [`ErrorKind::Configuration`] without [`peers`](crate::Builder::peers), or without pushes.
-    pub fn processed(&self, timeout: Duration) -> Pending<BatchTime> {
+    pub(crate) fn processed(&self, timeout: Duration) -> Pending<BatchTime> {
         let (running, since) = (self.clone(), Instant::now());
         Pending::of_thread(move || running.catch_up(since, timeout))
     }
@@ -169,7 +158,7 @@ impl RunningCluster {
         }
     }
 
-    pub(super) fn owned(&self, task: u32) -> Option<Running> {
+    pub(super) fn owned(&self, task: u32) -> Option<RunningContext> {
         self.0.lock().slots.get(&task)?.owned().cloned()
     }
 

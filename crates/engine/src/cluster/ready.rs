@@ -23,16 +23,7 @@ const PROBE_STEP: Duration = Duration::from_secs(2);
 impl RunningCluster {
     /// Waits until the process is ready: it has reached the brokers, has written to the store for checkpoints, and every task has
     /// committed its starting offsets, in this process or in another one. A record that is sent afterwards is read.
-    ///
-    /// ```
-    /// # fn f(running: millpond::RunningCluster) -> millpond::Result<()> {
-    /// running.await_ready(millpond::seconds(60))
-    /// # }
-    /// ```
-    ///
-    /// # Errors
-    /// Fails with what is missing after the timeout, or with the error that has ended the process.
-    pub fn await_ready(&self, timeout: Duration) -> Result<()> {
+    pub(crate) fn await_ready(&self, timeout: Duration) -> Result<()> {
         self.0.tasks.process.check()?;
         let state = self.wait(Some(timeout), |state| state.outcome().is_some() || self.missing(state).is_none());
         let Some(missing) = self.missing(&state) else { return Ok(()) };

@@ -1,13 +1,19 @@
 //! A handle to the tasks that this process runs.
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, Condvar, MutexGuard, PoisonError};
+use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
+use crate::observe::status::ContextState;
+use crate::graph::part_info::PartInfo;
+use super::listener;
 use super::open::Tasks;
+use crate::observe::listen::StreamingListener;
+use millpond_connector::clock::Clock;
+use millpond_connector::guard::UserCode;
 use super::roster::Roster;
 use super::status::ClusterStatus;
-use crate::context::running::Running;
+use crate::context::running::RunningContext;
 use crate::context::supervisor;
 use crate::protocol::role::Goal;
 use crate::runtime::mailbox::Message;
@@ -17,9 +23,9 @@ use crate::threads::fork::ForkMutex;
 use crate::threads::pending::EndWaiters;
 use millpond_connector::error::{Error, ErrorKind, Result};
 
-/// A handle to the share that this process has of an application in a cluster. Clones refer to the same process.
+/// The handle of a process in a cluster.
 #[derive(Clone)]
-pub struct RunningCluster(pub(super) Arc<Shared>);
+pub(crate) struct RunningCluster(pub(super) Arc<Shared>);
 
 /// What the handle and the threads of the tasks share.
 pub(super) struct Shared {
@@ -32,7 +38,7 @@ pub(super) struct Shared {
 /// A task that has a thread in this process.
 pub(super) struct Slot {
     pub(super) control: Arc<Control>,
-    pub(super) running: Option<Running>,
+    pub(super) running: Option<RunningContext>,
 }
 
 impl Slot {
@@ -55,13 +61,13 @@ impl Slot {
     }
 
     /// The goal may have changed while the task was opened.
-    pub(super) fn opened(&mut self, running: Running) {
+    fn opened(&mut self, running: RunningContext) {
         self.running = Some(running);
         self.direct(self.control.goal());
     }
 
     /// Returns the task if this process owns it.
-    pub(super) fn owned(&self) -> Option<&Running> {
+    pub(super) fn owned(&self) -> Option<&RunningContext> {
         let control = self.control.lock();
         self.running.as_ref().filter(|_| control.reached == Some(Goal::Own) && control.goal != Goal::Drop)
     }
@@ -81,6 +87,8 @@ pub(super) struct State {
     /// Set when all tasks have ended. Of an error, every caller gets a copy.
     outcome: Option<Option<(ErrorKind, String)>>,
     pub(super) end_waiters: EndWaiters,
+    /// Those that were added after the start.
+    listeners: Vec<listener::Shared>,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -117,7 +125,16 @@ impl Shared {
 }
 
 impl State {
-    fn tasks(&self) -> BTreeMap<u32, Running> {
+    pub(super) fn opened(&mut self, task: u32, running: &RunningContext) {
+        for listener in &self.listeners {
+            if let Err(error) = running.add_listener(listener.clone()) {
+                tracing::warn!(task, %error, "a listener does not hear a task");
+            }
+        }
+        self.slots.get_mut(&task).into_iter().for_each(|slot| slot.opened(running.clone()));
+    }
+
+    fn tasks(&self) -> BTreeMap<u32, RunningContext> {
         self.slots.iter().filter_map(|(task, slot)| Some((*task, slot.owned()?.clone()))).collect()
     }
 
@@ -134,69 +151,54 @@ impl std::fmt::Debug for RunningCluster {
 }
 
 impl RunningCluster {
-    /// Returns the tasks that this process runs at the moment, by number.
-    ///
-    /// ```
-    /// # fn f(running: &millpond::RunningCluster) {
-    /// for (number, task) in running.tasks() {
-    ///     println!("task {number} has committed batch {}", task.progress().committed);
-    /// }
-    /// # }
-    /// ```
-    pub fn tasks(&self) -> BTreeMap<u32, Running> {
+    pub(crate) fn context_state(&self) -> ContextState {
+        if self.0.lock().outcome.is_some() { ContextState::Stopped } else { ContextState::Active }
+    }
+
+    pub(crate) fn graph(&self) -> &[PartInfo] {
+        &self.0.tasks.named
+    }
+
+    pub(crate) fn clock(&self) -> &Arc<dyn Clock> {
+        &self.0.tasks.clock
+    }
+
+    pub(crate) fn add_listener(&self, listener: impl StreamingListener) -> Result<()> {
+        self.0.tasks.process.check()?;
+        let listener = listener::Shared(Arc::new(Mutex::new(UserCode::new(Box::new(listener)))));
+        let mut state = self.0.lock();
+        state.slots.values().flat_map(|slot| &slot.running).try_for_each(|task| task.add_listener(listener.clone()))?;
+        state.listeners.push(listener);
+        Ok(())
+    }
+
+    pub(crate) fn await_termination_for(&self, timeout: Duration) -> Result<bool> {
+        self.0.tasks.process.check()?;
+        Ok(self.wait(Some(timeout), |state| state.outcome.is_some()).outcome().transpose()?.is_some())
+    }
+
+    pub(crate) fn tasks(&self) -> BTreeMap<u32, RunningContext> {
         self.0.lock().tasks()
     }
 
-    /// Returns the processes and tasks of the whole application, as of their newest heartbeats.
-    ///
-    /// ```
-    /// # fn f(running: &millpond::RunningCluster) {
-    /// let lag: u64 = running.status().tasks.iter().map(|task| task.lag_records).sum();
-    /// # }
-    /// ```
-    pub fn status(&self) -> ClusterStatus {
+    pub(crate) fn status(&self) -> ClusterStatus {
         ClusterStatus::of(&self.0.tasks.settings.application, &self.0.lock().roster)
     }
 
     /// Returns the metrics of the tasks that this process runs, and those of the cluster, in the Prometheus text format.
-    ///
-    /// ```
-    /// # fn f(running: &millpond::RunningCluster) {
-    /// assert!(running.prometheus().contains("millpond_cluster_tasks"));
-    /// # }
-    /// ```
-    pub fn prometheus(&self) -> String {
-        let pages: Vec<String> = self.tasks().values().map(Running::prometheus).collect();
+    pub(crate) fn prometheus(&self) -> String {
+        let pages: Vec<String> = self.tasks().values().map(RunningContext::prometheus).collect();
         crate::observe::metrics::merge_pages(&pages) + &self.status().prometheus()
     }
 
-    /// Lets the processes try a [parked](crate::TaskStatus::parked) task again, for example after they have got more memory. Waits up
-    /// to 5 seconds for the broker; [`status`](Self::status) shows the result.
-    ///
-    /// ```
-    /// # fn f(running: &millpond::RunningCluster) {
-    /// running.unpark(7);
-    /// # }
-    /// ```
-    pub fn unpark(&self, task: u32) {
+    pub(crate) fn unpark(&self, task: u32) {
         if let Err(error) = self.0.tasks.process.check() {
             return tracing::error!(task, %error, "the task stays parked");
         }
         self.0.links.log.append(&format!("{ATTEMPT}{task}"), None, Duration::from_secs(5));
     }
 
-    /// Blocks until this process runs at least `count` tasks.
-    ///
-    /// ```
-    /// # use millpond::seconds;
-    /// # fn f(running: &millpond::RunningCluster) -> millpond::Result<()> {
-    /// running.await_tasks(1, seconds(60))
-    /// # }
-    /// ```
-    ///
-    /// # Errors
-    /// Returns the error that stopped the process, or [`Retry`](ErrorKind::Retry) after `timeout`.
-    pub fn await_tasks(&self, count: usize, timeout: Duration) -> Result<()> {
+    pub(crate) fn await_tasks(&self, count: usize, timeout: Duration) -> Result<()> {
         self.0.tasks.process.check()?;
         let state = self.wait(Some(timeout), |state| state.tasks().len() >= count || state.outcome.is_some());
         if state.tasks().len() >= count {
@@ -220,56 +222,26 @@ impl RunningCluster {
     }
 
     /// Blocks until the process has ended all tasks.
-    ///
-    /// ```
-    /// # fn f(running: &millpond::RunningCluster) {
-    /// if let Err(error) = running.await_termination() {
-    ///     eprintln!("this process has left the application: {error}");
-    /// }
-    /// # }
-    /// ```
-    ///
-    /// # Errors
-    /// Returns the error that stopped a task, and with it this process.
-    pub fn await_termination(&self) -> Result<()> {
+    pub(crate) fn await_termination(&self) -> Result<()> {
         self.0.tasks.process.check()?;
         self.wait(None, |state| state.outcome.is_some()).outcome().unwrap_or(Ok(()))
     }
 
     /// Leaves the group, and runs each task until another process has taken it over. Without another process, or after the
     /// cluster's `handover_timeout`, the tasks commit what they have received, and stop.
-    ///
-    /// ```
-    /// # fn f(running: &millpond::RunningCluster) -> millpond::Result<()> {
-    /// running.stop_gracefully()
-    /// # }
-    /// ```
-    ///
-    /// # Errors
-    /// Returns the first error of a task. Nothing is lost: the next owner recovers.
-    pub fn stop_gracefully(&self) -> Result<()> {
+    pub(crate) fn stop_gracefully(&self) -> Result<()> {
         self.ask_to_stop();
         self.await_termination()
     }
 
     /// Stops the tasks without processing what they have received, and leaves the group. Other processes continue them.
-    ///
-    /// ```
-    /// # fn f(running: &millpond::RunningCluster) -> millpond::Result<()> {
-    /// running.stop()
-    /// # }
-    /// ```
-    ///
-    /// # Errors
-    /// Returns the first error of a task. Nothing is lost: the next owner recovers.
-    pub fn stop(&self) -> Result<()> {
+    pub(crate) fn stop(&self) -> Result<()> {
         self.0.update(|state| state.stop = Some(Stop::Now));
         self.await_termination()
     }
 
     /// Gives signs of life to systemd until the process has ended all tasks.
-    #[doc(hidden)]
-    pub fn give_signs_of_life(&self) {
+    pub(crate) fn give_signs_of_life(&self) {
         let (waiting, watched) = (self.clone(), self.clone());
         let has_stopped = move |limit| waiting.wait(Some(limit), |state| state.outcome.is_some()).outcome.is_some();
         supervisor::give_signs(has_stopped, move || watched.tasks().values().any(supervisor::is_hung));

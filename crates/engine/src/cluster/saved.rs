@@ -11,9 +11,7 @@ use crate::storage::checkpoints::Checkpoints;
 use crate::storage::record::TaskHistory;
 
 impl RunningCluster {
-    /// Returns the saved state of each task, for SQL. Only the first has the operators whose state is not divided.
-    #[doc(hidden)]
-    pub fn saved_states(&self) -> Result<Vec<SavedState>> {
+    pub(crate) fn saved_states(&self) -> Result<Vec<SavedState>> {
         let tasks = &self.0.tasks;
         tasks.process.check()?;
         let read = |task| self.saved_state(task).map_err(|error| error.context(format!("task {task}")));

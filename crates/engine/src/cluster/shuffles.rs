@@ -5,7 +5,7 @@ use std::path::Path;
 
 use millpond_state::Snapshot;
 
-use crate::context::StreamingContext;
+use crate::context::OpenContext;
 use crate::operators::event_time::progress::PROGRESS;
 use crate::operators::event_time::shuffle::route as route_of_event;
 use crate::operators::program::Program;
@@ -32,8 +32,8 @@ use millpond_connector::source::PartitionPosition;
 pub(super) fn open_task(
     cluster: &ClusterStorage,
     application: &str,
-    open: impl Fn(&BTreeMap<String, String>) -> Result<StreamingContext>,
-) -> Result<StreamingContext> {
+    open: impl Fn(&BTreeMap<String, String>) -> Result<OpenContext>,
+) -> Result<OpenContext> {
     let mut context = open(&BTreeMap::new())?;
     if cluster.count == 1 || controls::broken("break-shuffle-left-behind") {
         return Ok(context);

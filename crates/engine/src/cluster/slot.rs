@@ -65,7 +65,7 @@ pub(super) fn run(
             return Ok(());
         }
         let running = context.spawn()?;
-        shared.update(|state| state.slots.get_mut(&task).map(|slot| slot.opened(running.clone())));
+        shared.update(|state| state.opened(task, &running));
         tasks.runtime.before_wait(Duration::MAX, || running.status.read().state == ContextState::Stopped);
         running.status.wait(None, |shown| (shown.state != ContextState::Initialized).then_some(()));
         stop_at_exit(&running);

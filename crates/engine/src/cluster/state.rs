@@ -4,14 +4,17 @@
 use std::borrow::Borrow;
 use std::collections::BTreeMap;
 use std::marker::PhantomData;
-use std::time::Instant;
+use std::time::{Duration, Instant};
+use std::fmt;
+use crate::context::live_state::{AsOf, Each, GetMany, Scan, Step};
+use millpond_connector::time::BatchTime;
 
 use serde::Serialize;
 
 use super::questions::{Answer, Question};
 use super::running::RunningCluster;
 use crate::compute::rdd::{Key, Value};
-use crate::context::live_state::{LiveState, TIMEOUT, find_operator};
+use crate::context::live_state::{TaskState, TIMEOUT, find_operator};
 use crate::graph::scope::Home;
 use crate::operators::collections::{Collection, CollectionSize, Reader};
 use crate::threads::pending::Pending;
@@ -21,32 +24,18 @@ use millpond_connector::error::{Error, ErrorKind, Result};
 use millpond_connector::guard::{self, Place};
 use millpond_state::{KeyBytes, hash};
 
-/// The committed state of an operator in all tasks of this process, from [`RunningCluster::state`]. It stays valid when tasks move.
-///
-/// A process that is cut off from Kafka does not know that it was replaced, and answers from its last committed batch.
-#[derive(Clone, Debug)]
-pub struct ClusterState<K, V> {
+/// Reads the state of an operator in all tasks. It stays valid when tasks move.
+pub(crate) struct ClusterState<K, V> {
     running: RunningCluster,
     operator: String,
     home: Home,
+    timeout: Duration,
     keys: codec::KeyCodec,
     types: PhantomData<fn() -> (K, V)>,
 }
 
 impl RunningCluster {
-    /// Returns the committed state of an operator, for reading, like [`Running::state`](crate::Running::state).
-    ///
-    /// ```
-    /// # fn f(running: &millpond::RunningCluster) -> millpond::Result<()> {
-    /// let counts = running.state::<String, u64>("counts")?;
-    /// println!("{:?}", counts.get("pond")?);
-    /// # Ok(()) }
-    /// ```
-    ///
-    /// # Errors
-    /// [`Configuration`](ErrorKind::Configuration) if there is no such operator, if it has other types, or if it follows
-    /// `per_task`. Ask each of the [`tasks`](Self::tasks) in the last case.
-    pub fn state<K: Key, V: Value>(&self, name: &str) -> Result<ClusterState<K, V>> {
+    pub(crate) fn state<K: Key, V: Value>(&self, name: &str) -> Result<ClusterState<K, V>> {
         let tasks = &self.0.tasks;
         let keys = find_operator::<K, V>(name, &tasks.readable)?.1.key_codec();
         let home = if tasks.storage.count == 1 { Some(Home::FirstTask) } else { tasks.homes.get(name).copied() };
@@ -55,87 +44,103 @@ impl RunningCluster {
                 "each task has its own state of `{name}`, so a key does not say which one to ask. Ask each of running.tasks()"
             ))
         })?;
-        Ok(ClusterState { running: self.clone(), operator: name.to_owned(), home, keys, types: PhantomData })
+        Ok(ClusterState { running: self.clone(), operator: name.to_owned(), home, timeout: TIMEOUT, keys, types: PhantomData })
     }
 }
 
+impl<K, V> Clone for ClusterState<K, V> {
+    fn clone(&self) -> Self {
+        Self { running: self.running.clone(), operator: self.operator.clone(), ..*self }
+    }
+}
+
+impl<K, V> fmt::Debug for ClusterState<K, V> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "LiveState({})", self.operator)
+    }
+}
+
+/// For each task, the places of its keys in a question, and those keys.
+type ByTask = BTreeMap<u32, (Vec<usize>, Vec<KeyBytes>)>;
+
 impl<K: Key, V: Value> ClusterState<K, V> {
-    /// Returns the value of a key; `None` if it has none.
-    ///
-    /// ```
-    /// # fn f(running: &millpond::RunningCluster) -> millpond::Result<()> {
-    /// let counts = running.state::<String, u64>("counts")?;
-    /// let count = counts.get("pond")?.unwrap_or(0);
-    /// # Ok(()) }
-    /// ```
-    ///
-    /// # Errors
-    /// [`Retry`](ErrorKind::Retry) if this process does not run the key's task. The message names its owner. Also the errors of
-    /// [`LiveState::get`].
-    pub fn get<Q: Serialize + ?Sized>(&self, key: &Q) -> Result<Option<V>>
-    where
-        K: Borrow<Q>,
-    {
-        Ok(self.get_from(self.task_of(key)?, vec![self.encode(key)?])?.pop().flatten())
+    pub(crate) fn timeout(self, timeout: Duration) -> Self {
+        ClusterState { timeout, ..self }
     }
 
-    /// Returns the states of several keys. Those of one task are from the same batch, but each task commits by itself.
-    ///
-    /// ```
-    /// # fn f(balances: millpond::state::ClusterState<String, i64>) -> millpond::Result<()> {
-    /// let total: i64 = balances.get_many(["ada", "bob"])?.into_iter().flatten().sum();
-    /// balances.for_each(100, |account, cents| Ok(println!("{account}: {cents}")))
-    /// # }
-    /// ```
-    ///
-    /// # Errors
-    /// As for [`get`](Self::get).
-    pub fn get_many<'q, Q: Serialize + ?Sized + 'q>(
-        &self,
-        keys: impl IntoIterator<Item = &'q Q>,
-    ) -> Result<Vec<Option<V>>>
-    where
-        K: Borrow<Q>,
-    {
-        let (mut by_task, mut values) = (BTreeMap::<u32, (Vec<_>, Vec<_>)>::new(), Vec::new());
-        for key in keys {
-            by_task.entry(self.task_of(key)?).or_default().extend([(values.len(), self.encode(key)?)]);
-            values.push(None);
+    pub(crate) fn get_many<'q, Q: Serialize + ?Sized + 'q>(&self, keys: impl IntoIterator<Item = &'q Q>) -> Result<AsOf<Vec<Option<V>>>> {
+        self.get_divided(self.divide(keys)?)
+    }
+
+    pub(crate) fn get_many_async<'q, Q: Serialize + ?Sized + 'q>(&self, keys: impl IntoIterator<Item = &'q Q>) -> GetMany<V> {
+        let asked = self.divide(keys).and_then(|mut by_task| match by_task.first_key_value() {
+            Some((&task, _)) if by_task.len() == 1 && !self.is_forwarded(task) => {
+                Ok(self.of_task(task)?.get_encoded_async(Ok(by_task.remove(&task).unwrap_or_default().1)))
+            }
+            _ => {
+                let state = self.clone();
+                Ok(GetMany(Step::OnThread(Pending::of_thread(move || state.get_divided(by_task)))))
+            }
+        });
+        asked.unwrap_or_else(|error| GetMany(Step::Done(Some(Err(error)))))
+    }
+
+    fn divide<'q, Q: Serialize + ?Sized + 'q>(&self, keys: impl IntoIterator<Item = &'q Q>) -> Result<ByTask> {
+        let mut by_task = ByTask::new();
+        for (place, key) in keys.into_iter().enumerate() {
+            by_task.entry(self.task_of(key)?).or_default().extend([(place, self.encode(key)?)]);
         }
+        Ok(by_task)
+    }
+
+    fn get_divided(&self, by_task: ByTask) -> Result<AsOf<Vec<Option<V>>>> {
+        let mut content = vec![None; by_task.values().map(|(places, _)| places.len()).sum()];
+        let mut batches = Vec::new();
         for (task, (places, keys)) in by_task {
-            places.into_iter().zip(self.get_from(task, keys)?).for_each(|(place, value)| values[place] = value);
+            let found = self.get_from(task, keys)?;
+            batches.push(found.batch);
+            places.into_iter().zip(found.content).for_each(|(place, value)| content[place] = value);
         }
-        Ok(values)
+        Ok(AsOf { batch: batches.into_iter().min().unwrap_or_default(), content })
     }
 
-    /// Calls a function for up to `limit` keys, from the newest checkpoint of each task.
-    ///
-    /// # Errors
-    /// Fails if a task of another process cannot be asked, or has more than 32 MiB of these keys and states.
-    pub fn for_each(&self, mut limit: u64, mut each: impl FnMut(K, V) -> Result<()>) -> Result<()> {
+    fn get_from(&self, task: u32, keys: Vec<KeyBytes>) -> Result<AsOf<Vec<Option<V>>>> {
+        if !self.is_forwarded(task) {
+            return self.of_task(task)?.get_encoded(keys);
+        }
+        let keys = keys.iter().map(|key| key.as_bytes().to_vec()).collect();
+        let answer = self.ask(task, &Question::Get { operator: self.operator.clone(), keys })?;
+        Ok(AsOf { batch: BatchTime::from_ms(answer.batch_ms), content: values_of(&answer)? })
+    }
+
+    pub(crate) fn scan(&self) -> Scan<K, V> {
+        let state = self.clone();
+        Scan::new(self.operator.as_str().into(), Box::new(move |limit, each| state.scan_tasks(limit, each)))
+    }
+
+    fn scan_tasks(&self, mut left: u64, each: &mut Each<'_, K, V>) -> Result<BatchTime> {
+        let mut oldest = BatchTime::NEVER;
         for task in 0..if self.home == Home::FirstTask { 1 } else { self.running.0.tasks.storage.count } {
-            let left = limit;
+            let limit = left.max(1);
             let mut counted = |key, value| {
-                limit -= 1;
-                each(key, value)
+                left = if each(key, value)? { left.saturating_sub(1) } else { 0 };
+                Ok(left > 0)
             };
-            if let Some(running) = self.running.owned(task) {
-                running.state::<K, V>(&self.operator)?.scan().limit(left).for_each(counted)?;
-            } else if left > 0 {
-                let answer = self.ask(task, &Question::Scan { operator: self.operator.clone(), limit: left })?;
-                answer
-                    .keys
-                    .iter()
-                    .zip(values_of(&answer)?.into_iter().flatten())
-                    .try_for_each(|(key, value)| counted(codec::decode(key)?, value))?;
+            oldest = oldest.min(match self.running.owned(task) {
+                Some(running) => running.state::<K, V>(&self.operator)?.scan().visit(&mut counted)?,
+                None => {
+                    let answer = self.ask(task, &Question::Scan { operator: self.operator.clone(), limit })?;
+                    for (key, value) in answer.keys.iter().zip(values_of(&answer)?.into_iter().flatten()) {
+                        counted(codec::decode(key)?, value)?;
+                    }
+                    BatchTime::from_ms(answer.batch_ms)
+                }
+            });
+            if left == 0 {
+                break;
             }
         }
-        Ok(())
-    }
-
-    /// Like `clone`, also for keys that cannot be cloned.
-    fn share(&self) -> Self {
-        Self { running: self.running.clone(), operator: self.operator.clone(), ..*self }
+        Ok(oldest)
     }
 
     fn is_forwarded(&self, task: u32) -> bool {
@@ -143,53 +148,10 @@ impl<K: Key, V: Value> ClusterState<K, V> {
     }
 
     fn ask(&self, task: u32, question: &Question) -> Result<Answer> {
-        self.running.insist(task, question, Instant::now(), TIMEOUT)
+        self.running.insist(task, question, Instant::now(), self.timeout)
     }
 
-    fn get_from(&self, task: u32, keys: Vec<KeyBytes>) -> Result<Vec<Option<V>>> {
-        if !self.is_forwarded(task) {
-            return Ok(self.of_task(task)?.get_encoded(keys)?.into_inner());
-        }
-        let keys = keys.iter().map(|key| key.as_bytes().to_vec()).collect();
-        values_of(&self.ask(task, &Question::Get { operator: self.operator.clone(), keys })?)
-    }
-
-    /// Like [`get`](Self::get), without blocking the thread.
-    ///
-    /// ```
-    /// # async fn f(running: &millpond::RunningCluster) -> millpond::Result<()> {
-    /// let counts = running.state::<String, u64>("counts")?;
-    /// let count = counts.get_async("pond").await?;
-    /// # Ok(()) }
-    /// ```
-    ///
-    /// # Errors
-    /// The same as [`get`](Self::get).
-    pub async fn get_async<Q: Serialize + ?Sized>(&self, key: &Q) -> Result<Option<V>>
-    where
-        K: Borrow<Q>,
-    {
-        let task = self.task_of(key)?;
-        if self.is_forwarded(task) {
-            let (state, key) = (self.share(), self.encode(key)?);
-            return Pending::of_thread(move || Ok(state.get_from(task, vec![key])?.pop().flatten())).await;
-        }
-        let answer = self.of_task(task)?.get_async(key);
-        answer.await
-    }
-
-    /// Returns the `member_address` of the process to ask for a key; `None` if it is this one.
-    ///
-    /// ```
-    /// # fn f(running: &millpond::RunningCluster) -> millpond::Result<()> {
-    /// let counts = running.state::<String, u64>("counts")?;
-    /// let redirect = counts.owner_of("pond")?.map(|address| format!("http://{address}/counts/pond"));
-    /// # Ok(()) }
-    /// ```
-    ///
-    /// # Errors
-    /// [`Retry`](ErrorKind::Retry) while no process runs the key's task.
-    pub fn owner_of<Q: Serialize + ?Sized>(&self, key: &Q) -> Result<Option<String>>
+    pub(crate) fn owner_of<Q: Serialize + ?Sized>(&self, key: &Q) -> Result<Option<String>>
     where
         K: Borrow<Q>,
     {
@@ -220,7 +182,7 @@ impl<K: Key, V: Value> ClusterState<K, V> {
         })
     }
 
-    fn of_task(&self, task: u32) -> Result<LiveState<K, V>> {
+    fn of_task(&self, task: u32) -> Result<TaskState<K, V>> {
         match self.find(task)? {
             Found::Here(state) => Ok(state),
             Found::At(address) => Err(self.not_here(task, &format!("runs at {address}. Ask there"))),
@@ -231,7 +193,7 @@ impl<K: Key, V: Value> ClusterState<K, V> {
         self.running.0.tasks.process.check()?;
         let state = self.running.0.lock();
         if let Some(running) = state.slots.get(&task).and_then(|slot| slot.owned()) {
-            return running.state(&self.operator).map(Found::Here);
+            return Ok(Found::Here(running.state(&self.operator)?.timeout(self.timeout)));
         }
         let owner =
             state.roster.owner(task).ok_or_else(|| self.not_here(task, "has no owner at the moment. Ask again"))?;
@@ -244,19 +206,8 @@ impl<K: Key, V: Value> ClusterState<K, V> {
 }
 
 impl<K: Key> ClusterState<K, CollectionSize> {
-    /// Like [`LiveState::read`]. If another process has the key, the function gets a copy of the collection, which may have 32 MiB.
-    ///
-    /// # Errors
-    ///
-    /// Those of [`get`](Self::get), a panic of the function, and another type of collection.
-    ///
-    /// ```
-    /// # use millpond::{collections::*, state::ClusterState};
-    /// # fn f(carts: ClusterState<String, CollectionSize>) -> millpond::Result<Option<u32>> {
-    /// carts.read("ann", |cart: &mut Map<String, u32>| cart.get("tea").copied())
-    /// # }
-    /// ```
-    pub fn read<Q: Serialize + ?Sized, C: Collection, R: Send + 'static>(
+    /// Like `LiveState::read`. If another process has the key, the function gets a copy of the collection, which may have 32 MiB.
+    pub(crate) fn read<Q: Serialize + ?Sized, C: Collection, R: Send + 'static>(
         &self,
         key: &Q,
         f: impl Fn(&mut C) -> R + Send + 'static,
@@ -272,19 +223,8 @@ impl<K: Key> ClusterState<K, CollectionSize> {
         }
     }
 
-    /// Like [`read`](Self::read), without blocking the thread.
-    ///
-    /// # Errors
-    ///
-    /// Those of [`get`](Self::get), a panic of the function, and another type of collection.
-    ///
-    /// ```
-    /// # use millpond::{collections::*, state::ClusterState};
-    /// # async fn f(carts: ClusterState<String, CollectionSize>) -> millpond::Result<Option<u32>> {
-    /// carts.read_async("ann", |cart: &mut Map<String, u32>| cart.get("tea").copied()).await
-    /// # }
-    /// ```
-    pub async fn read_async<Q: Serialize + ?Sized, C: Collection, R: Send + 'static>(
+    /// Like `read`, without blocking the thread.
+    pub(crate) async fn read_async<Q: Serialize + ?Sized, C: Collection, R: Send + 'static>(
         &self,
         key: &Q,
         f: impl Fn(&mut C) -> R + Send + 'static,
@@ -294,7 +234,7 @@ impl<K: Key> ClusterState<K, CollectionSize> {
     {
         let task = self.task_of(key)?;
         if self.is_forwarded(task) {
-            let (state, key) = (self.share(), self.encode(key)?);
+            let (state, key) = (self.clone(), self.encode(key)?);
             return Pending::of_thread(move || state.read_from(task, &key, f)).await;
         }
         self.of_task(task)?.read_async(key, f).await
@@ -310,7 +250,7 @@ impl<K: Key> ClusterState<K, CollectionSize> {
 }
 
 enum Found<K, V> {
-    Here(LiveState<K, V>),
+    Here(TaskState<K, V>),
     At(String),
 }
 

@@ -50,7 +50,7 @@ pub struct MemberStatus {
 }
 
 /// A task in a [`ClusterStatus`].
-#[derive(Clone, Debug, Serialize)]
+#[derive(Clone, Debug, Default, Serialize)]
 #[non_exhaustive]
 pub struct TaskStatus {
     /// Its number.
@@ -158,6 +158,14 @@ impl ClusterStatus {
             }
         }
         Ok(roster)
+    }
+
+    /// Describes an application without a cluster.
+    pub(crate) fn alone(application: &str, committed: BatchTime) -> ClusterStatus {
+        let address = "this process".to_owned();
+        let task = TaskStatus { owner: Some(address.clone()), committed_ms: committed.as_ms(), ..TaskStatus::default() };
+        let member = MemberStatus { address, version: String::new(), is_alive: true, is_leaving: false, tasks: vec![0] };
+        ClusterStatus { application: application.to_owned(), members: vec![member], tasks: vec![task], moves: Vec::new() }
     }
 
     pub(super) fn of(application: &str, roster: &Roster) -> ClusterStatus {

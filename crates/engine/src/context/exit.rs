@@ -9,7 +9,7 @@ use std::time::{Duration, Instant};
 
 use crossbeam_channel::Sender;
 
-use super::running::Running;
+use super::running::RunningContext;
 use crate::observe::status::{ContextState, Status};
 use crate::runtime::mailbox::Message;
 use crate::threads::fork::ForkMutex;
@@ -36,7 +36,7 @@ unsafe extern "C" {
 
 /// Registers the context to be stopped at exit. Call this after its state is open: handlers run in reverse order of
 /// registration, and this one must run before RocksDB's.
-pub(crate) fn stop_at_exit(running: &Running) {
+pub(crate) fn stop_at_exit(running: &RunningContext) {
     let mut all = RUNNING.lock();
     all.retain(|one| one.status.upgrade().is_some_and(|status| status.read().state != ContextState::Stopped));
     let (status, outbox) = (std::sync::Arc::downgrade(&running.status), running.outbox.clone());

@@ -52,7 +52,7 @@ use millpond_connector::sink::{Guarantee, refuse_at_least_once};
 use millpond_connector::source::{Replay, Use};
 use millpond_connector::time::BatchTime;
 use millpond_wal::LocalBatchLog;
-use running::Running;
+use running::RunningContext;
 use signals::StopSignals;
 
 /// How long a context that does not wait through outages still waits for room in its log.
@@ -62,66 +62,8 @@ const FULL_DISK_WAIT: Duration = Duration::from_secs(300);
 type DescribeOnce<'a> = Box<dyn FnOnce(&Graph<'_>) -> Result<()> + 'a>;
 
 impl Builder {
-    /// Calls `describe` to build the pipeline, and opens or creates the directory. `describe` runs once per start,
-    /// because functions are never stored.
-    ///
-    /// ```
-    /// # use millpond::{StreamingContext, source::{Queue, QueueSource}, sink::FileSink};
-    /// # fn main() -> millpond::Result<()> {
-    /// # let place = tempfile::tempdir().unwrap();
-    /// # let (pond, output) = (place.path().join("words.pond"), place.path().join("out"));
-    /// # let queue = Queue::new();
-    /// # queue.push(vec!["to".to_owned(), "be".to_owned()]);
-    /// let context = StreamingContext::builder("words").directory(&pond).open(|graph| {
-    ///     let words = graph.source("words", QueueSource::one_at_a_time(&queue).replayable());
-    ///     words.sink("out", FileSink::text(&output));
-    ///     Ok(())
-    /// })?;
-    /// context.start()?.stop_gracefully()?;
-    /// # Ok(())
-    /// # }
-    /// ```
-    ///
-    /// # Errors
-    /// - [`Configuration`](ErrorKind::Configuration) if a setting or name is invalid, an output cannot be exactly-once,
-    ///   or the directory is in use or belongs to another application.
-    /// - [`Restore`](ErrorKind::Restore) if the directory is corrupt.
-    pub fn open(self, describe: impl FnOnce(&Graph<'_>) -> Result<()>) -> Result<StreamingContext> {
-        self.open_boxed(Box::new(describe))
-    }
-
-    /// Like [`open`](Builder::open), but also returns the value that `describe` returns.
-    ///
-    /// ```
-    /// # use millpond::{StreamingContext, source::{Queue, QueueSource}, sink::FileSink};
-    /// # fn main() -> millpond::Result<()> {
-    /// # let place = tempfile::tempdir().unwrap();
-    /// # let (pond, output) = (place.path().join("words.pond"), place.path().join("out"));
-    /// # let queue = Queue::new();
-    /// # queue.push(vec!["to".to_owned(), "be".to_owned()]);
-    /// let (context, count) = StreamingContext::builder("words").directory(&pond).open_with(|graph| {
-    ///     let count = graph.accumulator("words");
-    ///     let counted = count.clone();
-    ///     let words = graph.source("words", QueueSource::one_at_a_time(&queue).replayable());
-    ///     words.inspect(move |_| counted.add(1)).sink("out", FileSink::text(&output));
-    ///     Ok(count)
-    /// })?;
-    /// context.start()?.stop_gracefully()?;
-    /// assert_eq!(count.value(), 2);
-    /// # Ok(())
-    /// # }
-    /// ```
-    pub fn open_with<R>(self, describe: impl FnOnce(&Graph<'_>) -> Result<R>) -> Result<(StreamingContext, R)> {
-        let mut returned = None;
-        let context = self.open_boxed(Box::new(|graph| {
-            returned = Some(describe(graph)?);
-            Ok(())
-        }))?;
-        Ok((context, returned.expect("a context is described before it is opened")))
-    }
-
     /// Takes a box, so that it is compiled once and not for each pipeline.
-    fn open_boxed(self, describe: DescribeOnce<'_>) -> Result<StreamingContext> {
+    pub(crate) fn open_boxed(self, describe: DescribeOnce<'_>) -> Result<OpenContext> {
         #[cfg(feature = "console")]
         let console = self.console;
         let Builder { mut settings, clock, mut hooks, listeners, runtime, mut resources, .. } = self;
@@ -214,7 +156,7 @@ impl Builder {
             metrics,
             observer,
         };
-        Ok(StreamingContext {
+        Ok(OpenContext {
             opened,
             process: Process::this(),
             #[cfg(feature = "console")]
@@ -278,9 +220,8 @@ fn check_guarantees(parts: &Program) -> Result<()> {
     }
 }
 
-/// An opened pipeline that has not started yet.
-#[must_use = "a context does nothing before `start`"]
-pub struct StreamingContext {
+/// One context that is opened, and not started yet.
+pub(crate) struct OpenContext {
     pub(crate) opened: Opened,
     /// The process that locked the directory.
     process: Process,
@@ -288,22 +229,14 @@ pub struct StreamingContext {
     console: ConsoleSettings,
 }
 
-impl std::fmt::Debug for StreamingContext {
+impl std::fmt::Debug for OpenContext {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         write!(f, "StreamingContext({}, {})", self.opened.settings.application, self.opened.directory.name())
     }
 }
 
-impl StreamingContext {
-    /// Returns a builder for the application with this id: 1 to 100 letters, digits, `.`, `_` or `-`. Sinks identify
-    /// the application by it, like Kafka's `application.id`, so it must not change between starts.
-    ///
-    /// ```
-    /// # use millpond::{StreamingContext, milliseconds};
-    /// let builder =
-    ///     StreamingContext::builder("word-count").directory("/var/lib/word-count").batch_interval(milliseconds(500));
-    /// ```
-    pub fn builder(application: &str) -> Builder {
+impl Builder {
+    pub(crate) fn new(application: &str) -> Self {
         Builder {
             settings: Settings::new(application),
             clock: None,
@@ -316,33 +249,10 @@ impl StreamingContext {
             console: ConsoleSettings::default(),
         }
     }
+}
 
-    /// Recovers from an earlier process if there was one, and starts processing batches on background threads. Blocks
-    /// until the context is live, which includes waiting for unavailable brokers.
-    ///
-    /// A context can only be started once. To start again, open the directory again.
-    ///
-    /// ```compile_fail
-    /// # fn twice(context: millpond::StreamingContext) -> millpond::Result<()> {
-    /// let running = context.start()?;
-    /// running.stop()?;
-    /// context.start()?;
-    /// # Ok(())
-    /// # }
-    /// ```
-    ///
-    /// ```
-    /// # use millpond::prelude::*;
-    /// # fn f(context: StreamingContext) -> millpond::Result<()> {
-    /// let running = context.start()?;
-    /// println!("{:?}", running.progress());
-    /// running.stop_gracefully()
-    /// # }
-    /// ```
-    ///
-    /// # Errors
-    /// Returns any error that prevents the context from going live. Nothing is lost, and you can start again.
-    pub fn start(self) -> Result<Running> {
+impl OpenContext {
+    pub(crate) fn start(self) -> Result<RunningContext> {
         let running = self.spawn()?;
         let state = |shown: &crate::observe::status::StatusSnapshot| match shown.state {
             ContextState::Initialized => None,
@@ -355,13 +265,14 @@ impl StreamingContext {
     }
 
     /// Like [`start`](StreamingContext::start), but does not wait for the recovery.
-    pub(crate) fn spawn(self) -> Result<Running> {
+    pub(crate) fn spawn(self) -> Result<RunningContext> {
         self.process.check()?;
         #[cfg(feature = "console")]
         let console = self.console;
-        let StreamingContext { opened, process, .. } = self;
+        let OpenContext { opened, process, .. } = self;
         let mailbox = Mailbox::new();
-        let running = Running {
+        let running = RunningContext {
+            application: opened.settings.application.as_str().into(),
             status: opened.status.clone(),
             outbox: mailbox.sender(),
             clock: opened.clock.clone(),
@@ -401,34 +312,7 @@ impl StreamingContext {
         Ok(running)
     }
 
-    /// Starts the context and blocks until it stops. SIGTERM and SIGINT stop it gracefully.
-    ///
-    /// Tells systemd when the context is ready and when it stops (`Type=notify`), and sends signs of life
-    /// (`WatchdogSec`).
-    ///
-    /// ```
-    /// # use millpond::prelude::*;
-    /// # fn f(context: StreamingContext) -> millpond::Result<()> {
-    /// context.run_until_signal()
-    /// # }
-    /// ```
-    ///
-    /// # Errors
-    /// Returns the error that stopped the context; a signal is not an error.
-    pub fn run_until_signal(self) -> Result<()> {
-        self.run_until_signal_with(|_| ())
-    }
-
-    /// Like [`run_until_signal`](StreamingContext::run_until_signal), and calls `ready` once, when the context is live
-    /// and the positions of all inputs are durable. Records produced after that cannot be missed.
-    ///
-    /// ```
-    /// # use millpond::prelude::*;
-    /// # fn f(context: StreamingContext) -> millpond::Result<()> {
-    /// context.run_until_signal_with(|running| println!("ready: {:?}", running.progress()))
-    /// # }
-    /// ```
-    pub fn run_until_signal_with(self, ready: impl FnOnce(&Running)) -> Result<()> {
+    pub(crate) fn run_until_signal_with(self, ready: impl FnOnce(&RunningContext)) -> Result<()> {
         let running = self.spawn()?;
         running.give_signs_of_life();
         let stopper = running.clone();

@@ -7,7 +7,7 @@ use std::os::linux::net::SocketAddrExt;
 use std::os::unix::net::{SocketAddr, UnixDatagram};
 use std::time::Duration;
 
-use super::running::Running;
+use super::running::RunningContext;
 use crate::observe::status::{ContextState, StatusSnapshot};
 
 const SOCKET: &str = "NOTIFY_SOCKET";
@@ -32,11 +32,8 @@ fn send(socket: &str, message: &str) -> io::Result<()> {
     UnixDatagram::unbound()?.send_to_addr(message.as_bytes(), &address).map(drop)
 }
 
-impl Running {
-    /// Gives signs of life until the context stops, if systemd wants them. A context that waits for a broker or for space on a
-    /// disk is alive: a restart would only add a recovery.
-    #[doc(hidden)]
-    pub fn give_signs_of_life(&self) {
+impl RunningContext {
+    pub(crate) fn give_signs_of_life(&self) {
         let running = self.clone();
         let is_stopped = |shown: &StatusSnapshot| (shown.state == ContextState::Stopped).then_some(());
         let status = running.status.clone();
@@ -45,7 +42,7 @@ impl Running {
 }
 
 /// Whether the driver of a context does nothing any more.
-pub(crate) fn is_hung(running: &Running) -> bool {
+pub(crate) fn is_hung(running: &RunningContext) -> bool {
     running.status.read().is_hung(running.clock.now_ms())
 }
 

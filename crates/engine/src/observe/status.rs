@@ -1,4 +1,4 @@
-//! The status of a running context, shared between the driver and the [`Running`](crate::context::running::Running) handles.
+//! The status of a running context, shared between the driver and the [`Running`](crate::Running) handles.
 
 use std::collections::{BTreeMap, VecDeque};
 #[cfg(feature = "console")]
@@ -30,7 +30,7 @@ pub enum ContextState {
 }
 
 /// Cursors of a context, and counters since its start.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Progress {
     /// S: the newest batch in a checkpoint.

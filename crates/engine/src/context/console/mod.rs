@@ -12,7 +12,7 @@ use millpond_console::{Access, Console, Request, Response, Server};
 use self::problems::Problems;
 use self::watched::Watched;
 use super::builder::Builder;
-use super::running::Running;
+use super::running::RunningContext;
 use crate::protocol::settings::Settings;
 use crate::storage::directory::CONSOLE;
 use millpond_connector::error::{Error, Result};
@@ -55,7 +55,7 @@ impl ConsoleSettings {
     ///
     /// # Errors
     /// Fails if the program's address cannot be used. One from the environment must not keep a service from starting.
-    pub(crate) fn serve(self, running: &Running, settings: &Settings) -> Result<()> {
+    pub(crate) fn serve(self, running: &RunningContext, settings: &Settings) -> Result<()> {
         let problems = Problems::new(running.clock.clone());
         running.listen(problems.clone())?;
         let console = self.console(|access| Console::new(Arc::new(Watched::new(running, settings, problems)), access));
@@ -136,37 +136,12 @@ impl Builder {
     }
 }
 
-impl Running {
-    /// Returns the address of the console, if it has a server. It tells the port if the system has chosen it.
-    ///
-    /// ```
-    /// # use millpond::Running;
-    /// # fn f(running: &Running) {
-    /// if let Some(address) = running.console_address() {
-    ///     println!("http://{address}/");
-    /// }
-    /// # }
-    /// ```
-    pub fn console_address(&self) -> Option<SocketAddr> {
+impl RunningContext {
+    pub(crate) fn console_address(&self) -> Option<SocketAddr> {
         self.status.read().console_address
     }
 
-    /// Returns the console without a server, for a service that has its own. Pass on the requests of a path, and send
-    /// what [`Console::respond`] returns. It does no I/O.
-    ///
-    /// The rules of access are those of the builder: set a token if other machines can reach your server.
-    ///
-    /// ```
-    /// use millpond::console::Request;
-    /// # fn f(running: &millpond::Running) {
-    /// let answer = running.console().respond(&Request::get("/status").with_header("Host", "localhost"));
-    /// assert_eq!(answer.status, 200);
-    /// # }
-    /// ```
-    ///
-    /// # Panics
-    /// In a simulation, which has no console.
-    pub fn console(&self) -> Console {
+    pub(crate) fn console(&self) -> Console {
         self.console.get().expect("every context with threads of its own has a console").clone()
     }
 }

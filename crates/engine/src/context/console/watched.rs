@@ -9,7 +9,7 @@ use millpond_console::{
 };
 
 use super::Problems;
-use crate::context::running::Running;
+use crate::context::running::RunningContext;
 use crate::graph::part_info::PartInfo;
 use crate::observe::listen::{BatchInfo, OperatorInfo, ProgressTracker};
 use crate::observe::metrics::Metrics;
@@ -55,7 +55,7 @@ fn stage(part: &PartInfo) -> Stage {
 }
 
 impl Watched {
-    pub(super) fn new(running: &Running, settings: &Settings, problems: Problems) -> Self {
+    pub(super) fn new(running: &RunningContext, settings: &Settings, problems: Problems) -> Self {
         Watched {
             application: settings.application.clone(),
             directory: settings.directory.clone(),

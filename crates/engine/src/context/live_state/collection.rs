@@ -8,26 +8,13 @@ use serde::Serialize;
 
 use super::asked::Read;
 use super::future::Step;
-use super::{Get, GetMany, LiveState, find_operator};
+use super::{Get, GetMany, TaskState, find_operator};
 use crate::compute::rdd::Key;
 use crate::operators::collections::{Collection, CollectionSize, Reader};
 use crate::operators::state::Readable;
 
-impl<K: Key> LiveState<K, CollectionSize> {
-    /// Calls a function with the collection of a key, and returns its result once that state is committed. The function runs between
-    /// two batches, even if the operator is served, so the next one waits for it. Its changes are undone.
-    ///
-    /// # Errors
-    ///
-    /// Those of [`get`](Self::get), a panic of the function, and another type of collection.
-    ///
-    /// ```
-    /// # use millpond::{collections::*, state::LiveState};
-    /// # fn f(carts: LiveState<String, CollectionSize>) -> millpond::Result<Option<u32>> {
-    /// carts.read("ann", |cart: &mut Map<String, u32>| cart.get("tea").copied())
-    /// # }
-    /// ```
-    pub fn read<Q: Serialize + ?Sized, C: Collection, R: Send + 'static>(
+impl<K: Key> TaskState<K, CollectionSize> {
+    pub(crate) fn read<Q: Serialize + ?Sized, C: Collection, R: Send + 'static>(
         &self,
         key: &Q,
         f: impl Fn(&mut C) -> R + Send + 'static,
@@ -38,19 +25,7 @@ impl<K: Key> LiveState<K, CollectionSize> {
         Ok(self.ask(self.calling(key, f)?)?.content.pop().flatten().expect("the function has a result"))
     }
 
-    /// Like [`read`](Self::read), without blocking the thread.
-    ///
-    /// # Errors
-    ///
-    /// Those of [`get`](Self::get), a panic of the function, and another type of collection.
-    ///
-    /// ```
-    /// # use millpond::{collections::*, state::LiveState};
-    /// # async fn f(carts: LiveState<String, CollectionSize>) -> millpond::Result<Option<u32>> {
-    /// carts.read_async("ann", |cart: &mut Map<String, u32>| cart.get("tea").copied()).await
-    /// # }
-    /// ```
-    pub async fn read_async<Q: Serialize + ?Sized, C: Collection, R: Send + 'static>(
+    pub(crate) async fn read_async<Q: Serialize + ?Sized, C: Collection, R: Send + 'static>(
         &self,
         key: &Q,
         f: impl Fn(&mut C) -> R + Send + 'static,
@@ -58,8 +33,8 @@ impl<K: Key> LiveState<K, CollectionSize> {
     where
         K: Borrow<Q>,
     {
-        let step = Step::Waiting(self.send(self.calling(key, f)?)?);
-        Ok(Get(GetMany { step, seen: self.seen.clone() }).await?.expect("the function has a result"))
+        let step = Step::Waiting(self.send(self.calling(key, f)?)?, self.seen.clone());
+        Ok(Get(GetMany(step)).await?.expect("the function has a result"))
     }
 
     fn calling<Q: Serialize + ?Sized, C: Collection, R: Send + 'static>(
@@ -77,7 +52,7 @@ impl<K: Key> LiveState<K, CollectionSize> {
     }
 }
 
-impl LiveState<(), Vec<u8>> {
+impl TaskState<(), Vec<u8>> {
     /// Returns the committed entries of a key for another process, encoded, and the text of their shape.
     pub(crate) fn entries(
         &self,

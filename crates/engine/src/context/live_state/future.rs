@@ -7,22 +7,22 @@ use std::task::{Context, Poll, ready};
 
 use super::asked::Answer;
 use super::{AsOf, Seen};
+use crate::threads::pending::Pending;
 use crate::threads::reply::Reply;
 use millpond_connector::error::Result;
 
 /// A future of the values of several keys, from [`LiveState::get_many_async`](super::LiveState::get_many_async).
 #[must_use = "an answer arrives when the future is polled"]
-pub struct GetMany<V> {
-    pub(super) step: Step<V>,
-    pub(super) seen: Seen,
-}
+pub struct GetMany<V>(pub(crate) Step<V>);
 
 /// A future of the value of a key, from [`LiveState::get_async`](super::LiveState::get_async).
 #[must_use = "an answer arrives when the future is polled"]
-pub struct Get<V>(pub(super) GetMany<V>);
+pub struct Get<V>(pub(crate) GetMany<V>);
 
-pub(super) enum Step<V> {
-    Waiting(Arc<Reply<Answer<V>>>),
+pub(crate) enum Step<V> {
+    Waiting(Arc<Reply<Answer<V>>>, Seen),
+    /// A thread asks several tasks, or another process.
+    OnThread(Pending<AsOf<Vec<Option<V>>>>),
     /// `None` once the answer was taken.
     Done(Option<Answer<V>>),
 }
@@ -34,10 +34,11 @@ impl<V> Future for GetMany<V> {
     type Output = Result<AsOf<Vec<Option<V>>>>;
 
     fn poll(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Self::Output> {
-        let answer = match &mut self.step {
-            Step::Waiting(reply) => {
-                let answer = ready!(reply.poll(context)).map(|answer| self.seen.finish(answer));
-                self.step = Step::Done(None);
+        let answer = match &mut self.0 {
+            Step::OnThread(pending) => return Pin::new(pending).poll(context),
+            Step::Waiting(reply, seen) => {
+                let answer = ready!(reply.poll(context)).map(|answer| seen.finish(answer));
+                self.0 = Step::Done(None);
                 answer
             }
             Step::Done(answer) => answer.take(),

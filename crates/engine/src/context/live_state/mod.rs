@@ -21,9 +21,12 @@ use serde::Serialize;
 use crate::threads::reply::Reply;
 pub(crate) use asked::Queue;
 use asked::{Answer, Asked, too_late};
-use future::Step;
 pub use future::{Get, GetMany};
+pub(crate) use future::Step;
+pub(crate) use scan::Each;
 pub use scan::Scan;
+use crate::inspect;
+use millpond_connector::codec;
 
 use crate::compute::rdd::{Key, Value};
 use crate::observe::status::Status;
@@ -37,30 +40,8 @@ use millpond_connector::time::BatchTime;
 /// Default of [`LiveState::timeout`].
 pub(crate) const TIMEOUT: Duration = Duration::from_secs(30);
 
-/// The committed state of an operator in a running context, from [`Running::state`](crate::Running::state).
-///
-/// An answer contains only committed batches. With sinks that do not keep positions, or without sinks, these are the batches
-/// that have been computed. One call sees one batch. Only a scan can be older than an earlier answer.
-///
-/// By default, the context reads the keys between two batches, and answers once the batch before has committed. This takes up
-/// to two batch intervals, and costs batches nothing without questions. An operator with [`served`](crate::DStream::served)
-/// is read by the calling thread, in microseconds: most keys from memory, the others from the database.
-///
-/// Kafka confirms a commit some milliseconds before readers see it, so an answer may be that much earlier than they are.
-///
-/// ```
-/// use millpond::prelude::*;
-///
-/// # fn f(running: &Running) -> millpond::Result<()> {
-/// let counts = running.state::<String, u64>("counts")?;
-/// println!("apple: {:?}", counts.get("apple")?);
-///
-/// let fruit = counts.get_many(["apple", "pear"])?;
-/// println!("as of batch {}: {:?} and {:?}", fruit.batch(), fruit[0], fruit[1]);
-/// # Ok(())
-/// # }
-/// ```
-pub struct LiveState<K, V> {
+/// Reads the state of an operator in one context.
+pub(crate) struct TaskState<K, V> {
     operator: Arc<str>,
     reads: Arc<dyn ReadState<V>>,
     is_served: bool,
@@ -83,7 +64,7 @@ pub(crate) struct Links {
 
 /// The newest batch that an answer by way of the driver has contained, to any reader of the operator.
 #[derive(Clone)]
-struct Seen {
+pub(crate) struct Seen {
     batch: Arc<AtomicU64>,
     status: Arc<Status>,
 }
@@ -113,8 +94,8 @@ impl Seen {
 /// Something as it was after a batch. Dereferences to the content.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct AsOf<T> {
-    batch: BatchTime,
-    content: T,
+    pub(crate) batch: BatchTime,
+    pub(crate) content: T,
 }
 
 impl<T> AsOf<T> {
@@ -153,9 +134,9 @@ impl<T> Deref for AsOf<T> {
     }
 }
 
-impl<K, V> Clone for LiveState<K, V> {
+impl<K, V> Clone for TaskState<K, V> {
     fn clone(&self) -> Self {
-        LiveState {
+        TaskState {
             operator: self.operator.clone(),
             reads: self.reads.clone(),
             is_served: self.is_served,
@@ -167,7 +148,7 @@ impl<K, V> Clone for LiveState<K, V> {
     }
 }
 
-impl<K, V> fmt::Debug for LiveState<K, V> {
+impl<K, V> fmt::Debug for TaskState<K, V> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "LiveState({})", self.operator)
     }
@@ -190,18 +171,18 @@ pub(crate) fn find_operator<'r, K: Key, V: Value>(
     Ok((known, reads))
 }
 
-impl<K: Key, V: Value> LiveState<K, V> {
+impl<K: Key, V: Value> TaskState<K, V> {
     pub(crate) fn encode<Q: Serialize + ?Sized>(&self, key: &Q) -> millpond_state::Result<KeyBytes> {
         KeyBytes::encode_with(&self.reads.key_codec(), key)
     }
 
     pub(crate) fn find(name: &str, links: Links) -> Result<Self> {
         let (known, reads) = find_operator::<K, V>(name, &links.readable)?;
-        Ok(LiveState::of(known, reads, links.clone()))
+        Ok(TaskState::of(known, reads, links.clone()))
     }
 
     pub(crate) fn of(known: &Readable, reads: Arc<dyn ReadState<V>>, links: Links) -> Self {
-        LiveState {
+        TaskState {
             operator: known.name.clone(),
             reads,
             is_served: known.is_served(),
@@ -212,40 +193,11 @@ impl<K: Key, V: Value> LiveState<K, V> {
         }
     }
 
-    /// Sets how long a call may wait for an answer. Default: 30 s.
-    ///
-    /// ```
-    /// # use millpond::{Running, seconds};
-    /// # fn f(running: &Running) -> millpond::Result<()> {
-    /// let counts = running.state::<String, u64>("counts")?.timeout(seconds(2));
-    /// # Ok(())
-    /// # }
-    /// ```
-    #[must_use]
-    pub fn timeout(self, timeout: Duration) -> Self {
-        // A longer one never passes, but must not overflow the clock.
-        LiveState { timeout: timeout.min(Duration::from_secs(1 << 30)), ..self }
+    pub(crate) fn timeout(self, timeout: Duration) -> Self {
+        TaskState { timeout, ..self }
     }
 
-    /// Returns the value of a key; `None` if it has none. Blocks until the answer has arrived; in asynchronous code, use
-    /// [`get_async`](LiveState::get_async).
-    ///
-    /// ```
-    /// # use millpond::Running;
-    /// # fn f(running: &Running) -> millpond::Result<()> {
-    /// let counts = running.state::<String, u64>("counts")?;
-    /// println!("{} apples", counts.get("apple")?.unwrap_or(0));
-    /// # Ok(())
-    /// # }
-    /// ```
-    ///
-    /// # Errors
-    /// [`Retry`](ErrorKind::Retry) if there is no answer within the
-    /// [`timeout`](LiveState::timeout), or if 10,000 questions are waiting.
-    /// [`Stopped`](ErrorKind::Stopped), or the error that stopped the context.
-    /// [`Configuration`](ErrorKind::Configuration) in a function of the pipeline, because the read
-    /// would wait for its own batch. Read errors.
-    pub fn get<Q: Serialize + ?Sized>(&self, key: &Q) -> Result<Option<V>>
+    pub(crate) fn get<Q: Serialize + ?Sized>(&self, key: &Q) -> Result<Option<V>>
     where
         K: Borrow<Q>,
     {
@@ -258,21 +210,7 @@ impl<K: Key, V: Value> LiveState<K, V> {
         Ok(self.ask(self.reading(key.into()))?.content.pop().flatten())
     }
 
-    /// Returns the values of several keys in the order of the keys, all from the same batch.
-    ///
-    /// ```
-    /// # use millpond::Running;
-    /// # fn f(running: &Running) -> millpond::Result<()> {
-    /// let counts = running.state::<String, u64>("counts")?;
-    /// let fruit = counts.get_many(["apple", "pear"])?;
-    /// println!("{} pieces after batch {}", fruit.iter().flatten().sum::<u64>(), fruit.batch());
-    /// # Ok(())
-    /// # }
-    /// ```
-    ///
-    /// # Errors
-    /// The same as [`get`](LiveState::get).
-    pub fn get_many<'q, Q: Serialize + ?Sized + 'q>(
+    pub(crate) fn get_many<'q, Q: Serialize + ?Sized + 'q>(
         &self,
         keys: impl IntoIterator<Item = &'q Q>,
     ) -> Result<AsOf<Vec<Option<V>>>>
@@ -290,63 +228,29 @@ impl<K: Key, V: Value> LiveState<K, V> {
         }
     }
 
-    /// Like [`get`](LiveState::get), without blocking the thread. Works with any async runtime.
-    ///
-    /// ```
-    /// # use millpond::Running;
-    /// async fn count(running: &Running, page: &str) -> millpond::Result<u64> {
-    ///     let counts = running.state::<String, u64>("counts")?;
-    ///     Ok(counts.get_async(page).await?.unwrap_or(0))
-    /// }
-    /// ```
-    ///
-    /// # Errors
-    /// The future returns the same errors as [`get`](LiveState::get).
-    pub fn get_async<Q: Serialize + ?Sized>(&self, key: &Q) -> Get<V>
+    pub(crate) fn get_many_async<'q, Q: Serialize + ?Sized + 'q>(&self, keys: impl IntoIterator<Item = &'q Q>) -> GetMany<V>
     where
         K: Borrow<Q>,
     {
-        Get(self.get_many_async([key]))
+        self.get_encoded_async(keys.into_iter().map(|key| Ok(self.encode(key)?)).collect())
     }
 
-    /// Like [`get_many`](LiveState::get_many), without blocking the thread. Works with any async runtime.
-    ///
-    /// ```
-    /// # use millpond::Running;
-    /// async fn fruit(running: &Running) -> millpond::Result<u64> {
-    ///     let counts = running.state::<String, u64>("counts")?;
-    ///     Ok(counts.get_many_async(["apple", "pear"]).await?.iter().flatten().sum())
-    /// }
-    /// ```
-    ///
-    /// # Errors
-    /// The future returns the same errors as [`get`](LiveState::get).
-    pub fn get_many_async<'q, Q: Serialize + ?Sized + 'q>(&self, keys: impl IntoIterator<Item = &'q Q>) -> GetMany<V>
-    where
-        K: Borrow<Q>,
-    {
-        let keys = keys.into_iter().map(|key| self.encode(key)).collect::<millpond_state::Result<Vec<_>>>();
-        let asked = keys.map_err(Error::from).and_then(|keys| match self.get_served(&keys)? {
+    pub(crate) fn get_encoded_async(&self, keys: Result<Vec<KeyBytes>>) -> GetMany<V> {
+        let asked = keys.and_then(|keys| match self.get_served(&keys)? {
             Some(found) => Ok(Step::Done(Some(Ok(found)))),
-            None => self.send(self.reading(keys)).map(Step::Waiting),
+            None => self.send(self.reading(keys)).map(|reply| Step::Waiting(reply, self.seen.clone())),
         });
-        GetMany { step: asked.unwrap_or_else(|error| Step::Done(Some(Err(error)))), seen: self.seen.clone() }
+        GetMany(asked.unwrap_or_else(|error| Step::Done(Some(Err(error)))))
     }
 
-    /// Reads all keys and values in the newest checkpoint, which may be some seconds old.
-    ///
-    /// ```
-    /// # use millpond::Running;
-    /// # fn f(running: &Running) -> millpond::Result<()> {
-    /// let counts = running.state::<String, u64>("counts")?;
-    /// for (word, count) in counts.scan().prefix("ap").limit(10).collect()?.into_inner() {
-    ///     println!("{word}: {count}");
-    /// }
-    /// # Ok(())
-    /// # }
-    /// ```
-    pub fn scan(&self) -> Scan<K, V> {
-        Scan::new(self.operator.clone(), self.reads.clone(), self.links.directory.clone())
+    pub(crate) fn scan(&self) -> Scan<K, V> {
+        let (operator, reads, directory) = (self.operator.clone(), self.reads.clone(), self.links.directory.clone());
+        let read = move |_, each: &mut Each<'_, K, V>| {
+            let saved = inspect::read_state(&directory)?;
+            saved.scan_typed(&operator, &*reads, &mut |key, value| each(codec::decode(key)?, value))?;
+            Ok(saved.batch())
+        };
+        Scan::new(self.operator.clone(), Box::new(read))
     }
 
     /// Refuses a forked process, and a function of the pipeline: the answer would wait for its

@@ -13,6 +13,10 @@ use crate::operators::state::ReadState;
 use millpond_connector::error::Result;
 use millpond_connector::time::BatchTime;
 
+/// Takes a key with its state, and returns whether it wants more.
+pub(crate) type Each<'a, K, V> = dyn FnMut(K, V) -> Result<bool> + 'a;
+/// Passes on the keys, of which no more than the given number are wanted. Returns the batch of their checkpoint.
+type Read<K, V> = Box<dyn FnOnce(u64, &mut Each<'_, K, V>) -> Result<BatchTime> + Send>;
 type Filter<K> = Box<dyn Fn(&K) -> bool + Send>;
 
 /// A scan of an operator's state, from [`LiveState::scan`](super::LiveState::scan). The order of the keys is unspecified.
@@ -21,8 +25,7 @@ type Filter<K> = Box<dyn Fn(&K) -> bool + Send>;
 #[must_use = "a scan reads nothing before `collect` or `for_each`"]
 pub struct Scan<K, V> {
     operator: Arc<str>,
-    reads: Arc<dyn ReadState<V>>,
-    directory: Arc<Path>,
+    read: Read<K, V>,
     filter: Option<Filter<K>>,
     limit: u64,
 }
@@ -34,8 +37,13 @@ impl<K, V> fmt::Debug for Scan<K, V> {
 }
 
 impl<K: Key, V: Value> Scan<K, V> {
-    pub(super) fn new(operator: Arc<str>, reads: Arc<dyn ReadState<V>>, directory: Arc<Path>) -> Self {
-        Scan { operator, reads, directory, filter: None, limit: u64::MAX }
+    /// Passes on all keys, for a scan of several tasks.
+    pub(crate) fn visit(self, each: &mut Each<'_, K, V>) -> Result<BatchTime> {
+        (self.read)(u64::MAX, each)
+    }
+
+    pub(crate) fn new(operator: Arc<str>, read: Read<K, V>) -> Self {
+        Scan { operator, read, filter: None, limit: u64::MAX }
     }
 
     /// Returns only keys that begin with this text.
@@ -84,20 +92,14 @@ impl<K: Key, V: Value> Scan<K, V> {
     /// [`Configuration`](millpond_connector::error::ErrorKind::Configuration) if the newest checkpoint was written before the type of the state has changed. Read
     /// errors, and errors of `each`.
     pub fn for_each(self, mut each: impl FnMut(K, V) -> Result<()>) -> Result<BatchTime> {
-        let saved = inspect::read_state(&self.directory)?;
         let mut left = self.limit;
-        saved.scan_typed(&self.operator, &*self.reads, &mut |key, value| {
-            if left == 0 {
-                return Ok(false);
-            }
-            let key: K = codec::decode(key)?;
-            if self.filter.as_ref().is_none_or(|is_wanted| is_wanted(&key)) {
+        (self.read)(if self.filter.is_some() { u64::MAX } else { left }, &mut |key, value| {
+            if left > 0 && self.filter.as_ref().is_none_or(|is_wanted| is_wanted(&key)) {
                 left -= 1;
                 each(key, value)?;
             }
-            Ok(true)
-        })?;
-        Ok(saved.batch())
+            Ok(left > 0)
+        })
     }
 
     /// Returns the keys with their values.

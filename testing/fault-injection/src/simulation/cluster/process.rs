@@ -4,7 +4,7 @@ use std::path::PathBuf;
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
-use millpond::{Result, RunningCluster, StateBackend, StreamingContext};
+use millpond::{Result, Running, StateBackend, StreamingContext};
 use millpond_connector::cluster::{ClusterStorage, MemberSettings};
 use millpond_engine::simulation::{Simulator, simulate};
 use millpond_engine::testing::TestHooks;
@@ -17,7 +17,7 @@ pub(super) struct Process {
     pub(super) link: Arc<Link>,
     pub(super) program: Program,
     pub(super) directory: PathBuf,
-    running: OnceLock<RunningCluster>,
+    running: OnceLock<Running>,
     /// Set when it is asked to stop.
     pub(super) leaves: OnceLock<()>,
     /// What its `main` has returned.
@@ -80,7 +80,7 @@ impl Process {
         !self.link.host.is_dead()
     }
 
-    pub(super) fn running(&self) -> Option<&RunningCluster> {
+    pub(super) fn running(&self) -> Option<&Running> {
         self.running.get().filter(|_| self.is_alive())
     }
 
@@ -96,7 +96,7 @@ impl Process {
                 host.time.note("is asked to stop");
                 host.wait(&|| own.running().is_some(), None);
                 // `main` reports the outcome.
-                drop(own.running().map(RunningCluster::stop_gracefully));
+                drop(own.running().map(Running::stop_gracefully));
             });
         }
     }
