@@ -1,7 +1,7 @@
 //! Topics that need no shuffle.
 
 use millpond::prelude::*;
-use millpond::{StreamingContext, Running};
+use millpond::{Running, StreamingContext};
 use millpond_chaos::{LIMIT, Outgoing, Producer, wait_until};
 
 use crate::support::{TwoTasks, brokers, failure, set_partitions, topic, values};

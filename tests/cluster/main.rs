@@ -1,6 +1,6 @@
 //! State that outlives its machine, over a real Kafka and real object stores. A machine is a directory, which is deleted.
 //!
-//! `tests/conformance/cluster.rs` has the cases that need no servers. The chaos suite kills processes (`kafka-cluster`).
+//! `tests/conformance/cluster/lost_machines.rs` has the cases that need no servers. The chaos suite kills processes (`kafka-cluster`).
 
 mod co_partitioned;
 mod killed;
@@ -13,6 +13,7 @@ mod support;
 mod tasks;
 mod through;
 
+use millpond::extend::OneTask;
 use std::collections::BTreeMap;
 use std::path::Path;
 use std::sync::Arc;

@@ -12,11 +12,7 @@ fn write(topic: &str, partition: i32, value: &str) {
 }
 
 /// Starts to copy a source from its end, and waits until each task has committed its positions.
-fn copy(
-    app: &TwoTasks,
-    source: impl Fn() -> KafkaSource + Send + Sync + 'static,
-    output: &'static str,
-) -> Running {
+fn copy(app: &TwoTasks, source: impl Fn() -> KafkaSource + Send + Sync + 'static, output: &'static str) -> Running {
     let running = app.start(move |graph| {
         let source = source().starting_offsets(StartingOffsets::Latest);
         graph.source("lines", source.utf8()).sink("out", KafkaSink::to(brokers(), output));

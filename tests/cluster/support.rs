@@ -4,7 +4,7 @@ use std::ops::Range;
 use std::task::{Context, Waker};
 
 use millpond::prelude::*;
-use millpond::{Cluster, StreamingContext, Result, Running};
+use millpond::{Cluster, Result, Running, StreamingContext};
 use millpond_chaos::broker::{KafkaBroker, unique_name};
 use millpond_chaos::{LIMIT, read_committed, wait_until};
 use rdkafka::admin::{AdminClient, AdminOptions, NewPartitions};

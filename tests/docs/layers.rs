@@ -19,7 +19,9 @@ const ENGINE: [&str; 12] = [
     "inspect",
     "runtime",
     "context",
-    "cluster", "handles"];
+    "cluster",
+    "handles",
+];
 
 #[test]
 fn each_folder_of_the_engine_imports_only_lower_ones() {
@@ -52,7 +54,10 @@ fn crates_depend_only_on_lower_ones() {
         (_, "crates/engine") => base.contains(&used),
         (Some("connectors"), _) => base[..3].contains(&used) || used.starts_with("connectors/"),
         (Some("crates"), _) => used.starts_with("crates/") || used.starts_with("connectors/"),
-        (Some("addons"), _) => PRODUCT.iter().any(|folder| used.starts_with(folder)),
+        (Some("addons"), _) => {
+            used.starts_with("addons/")
+                || ["crates/millpond", "crates/testkit", "crates/cli", "connectors/columns"].contains(&used)
+        }
         _ => true,
     };
     let metadata = Command::new(env!("CARGO"))

@@ -25,20 +25,18 @@ const TYPES: &[(&str, &str)] = &[
 fn settings(source: &str, wanted: &str) -> BTreeSet<String> {
     let mut found = BTreeSet::new();
     let mut owner = "";
-    let mut is_hidden = false;
     let lines: Vec<&str> = source.lines().collect();
     for (at, line) in lines.iter().enumerate() {
         if line.starts_with("impl") {
-            owner = type_of(line);
+            // The methods of `extend` are no settings.
+            owner = if lines[at - 1].starts_with("#[easy_ext") { "" } else { type_of(line) };
         }
         let Some(item) = line.strip_prefix("    ") else { continue };
-        if let Some(name) = public_function(item).filter(|_| owner == wanted && !is_hidden)
+        if let Some(name) = public_function(item).filter(|_| owner == wanted)
             && is_setting(&signature(&lines[at..]))
         {
             found.insert(name.to_owned());
         }
-        // Attributes and comments belong to the next item.
-        is_hidden = item == "#[doc(hidden)]" || is_hidden && (item.starts_with("#[") || item.starts_with("///"));
     }
     found
 }

@@ -6,6 +6,7 @@ mod kinesis;
 mod kinesis_faults;
 mod mqtt;
 
+use millpond::extend::ReceiverSourceHints;
 use std::path::Path;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;

@@ -2,8 +2,8 @@
 
 use std::sync::Arc;
 
+use millpond::extend::codec;
 use millpond::{BatchTime, Error, ErrorKind, Result};
-use millpond_connector::codec;
 
 use crate::Learner;
 use crate::learner::{Partition, train_batch};

@@ -3,13 +3,14 @@
 use std::fmt;
 use std::sync::Arc;
 
+use millpond::extend::incidents::Incidents;
 use millpond::rdd::Value;
 use millpond::stream::GlobalState;
 use millpond::{DStream, Error, ErrorKind, Result};
-use millpond_connector::incidents::Incidents;
 
 use crate::Learner;
 use crate::learner::{Partition, train_batch};
+use millpond::extend::GraphInputRules;
 
 /// Returns the model that a state describes.
 type Load<S, M> = Arc<dyn Fn(&Arc<S>) -> Result<Arc<M>> + Send + Sync>;

@@ -5,8 +5,8 @@ use std::thread::{self, ThreadId};
 
 use millpond::collections::{Collection, List, Map, SortedMap};
 use millpond::datum::Token;
+use millpond::extend::guard::{self, Place};
 use millpond::{Datum, Error, Result};
-use millpond_connector::guard::{self, Place};
 use pyo3::exceptions::PyRuntimeError;
 use pyo3::prelude::*;
 

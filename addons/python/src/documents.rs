@@ -3,9 +3,9 @@
 //! Most documents are parsed here, without the GIL. One whose digits a double could lose is only checked, and goes on as text.
 
 use millpond::datum::{Reader, Token, Writer};
+use millpond::source::parsed_later;
 use millpond::source::{MalformedRecord, RecordRef};
 use millpond::{BoxError, Datum};
-use millpond_connector::source::parsed_later;
 use pyo3::IntoPyObjectExt;
 use pyo3::exceptions::{PyIndexError, PyValueError};
 use pyo3::prelude::*;

@@ -4,9 +4,9 @@ use std::collections::HashMap;
 use std::path::Path;
 
 use millpond::datum::Token;
+use millpond::extend::{Cell, DecodeRow, Row};
 use millpond::source::{Csv, DataLoss, DateOrder, DecimalMark, FileSource, Quotes, RecordRef};
 use millpond::{Datum, Result};
-use millpond_files::{Cell, DecodeRow, Row};
 use pyo3::prelude::*;
 
 use crate::arguments::Arguments;
@@ -14,7 +14,7 @@ use crate::documents::{self, Decode};
 use crate::function::{Function, or_fail};
 use crate::graph::{compose, list};
 use crate::sources::object_files;
-use millpond_connector::Legacy;
+use millpond::extend::Legacy;
 
 const CELLS: Token<'_> = Token::Record("millpond.errors:_Cells\0row");
 

@@ -3,8 +3,8 @@
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use millpond::extend::guard;
 use millpond::{Datum, Error, ErrorKind, Result};
-use millpond_connector::guard;
 use pyo3::prelude::*;
 use pyo3::types::{PyIterator, PyList};
 

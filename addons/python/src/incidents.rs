@@ -1,6 +1,6 @@
 //! Counts the incidents of the operators that the package writes in Python.
 
-use millpond_connector::incidents::{Incident, Incidents};
+use millpond::extend::incidents::{Incident, Incidents};
 use pyo3::prelude::*;
 
 const STEPS: [&str; 5] = ["map", "map_values", "flat_map", "flat_map_values", "flat_map_into"];

@@ -1,9 +1,9 @@
 //! The four types of keys. Three are encoded and recorded like Rust's `String`, `i64` and `Vec<u8>`, and one takes any value.
 
 use millpond::datum::{Token, Writer};
+use millpond::extend::codec::{self, KeyCodec};
 use millpond::rdd::Key;
 use millpond::{DStream, Datum, Error, ErrorKind, Result};
-use millpond_connector::codec::{self, KeyCodec};
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
 use crate::details::{self, DETAILED};

@@ -88,7 +88,7 @@ fn _millpond(module: &Bound<'_, PyModule>) -> PyResult<()> {
     module.add_class::<state::State>()?;
     module.add_class::<state::Get>()?;
     module.add_class::<testing::Rig>()?;
-    millpond_connector::remedy::speak_python();
+    millpond::extend::remedy::speak_python();
     module.add_function(wrap_pyfunction!(changes::postgres_elements, module)?)?;
     module.add_function(wrap_pyfunction!(changes::postgres_interval, module)?)?;
     module.add_function(wrap_pyfunction!(context::check, module)?)?;

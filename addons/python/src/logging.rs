@@ -6,7 +6,7 @@ use std::sync::atomic::{AtomicU8, AtomicU64, Ordering};
 use std::time::Duration;
 
 use crossbeam_channel::{Receiver, Sender};
-use millpond_connector::printable;
+use millpond::extend::printable;
 use pyo3::prelude::*;
 use tracing::field::{Field, Visit};
 use tracing::subscriber::Interest;

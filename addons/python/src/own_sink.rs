@@ -10,8 +10,8 @@ use pyo3::prelude::*;
 use crate::arguments::Arguments;
 use crate::convert;
 use crate::function::{Connector, Function};
-use millpond_connector::Backoff;
-use millpond_connector::sink::GivenUp;
+use millpond::extend::Backoff;
+use millpond::sink::GivenUp;
 
 const VERSION: u32 = 1;
 const FIRST_PAUSE: Duration = Duration::from_millis(20);
@@ -136,7 +136,7 @@ impl OwnSink {
             match attempt(self) {
                 Err(error) if error.kind() == ErrorKind::Retry && waits() => {
                     tracing::warn!(target: "millpond", "sink `{}` tries again: {error}", start.name);
-                    millpond_connector::source::server_waits::tries_again(&error);
+                    millpond::source::server_waits::tries_again(&error);
                     std::thread::sleep(pause);
                     pause = Backoff(pause, LONGEST_PAUSE).pause(1);
                 }

@@ -37,7 +37,7 @@ impl Running {
     }
 
     fn notify_systemd(&self, py: Python<'_>, message: &str) {
-        py.detach(|| millpond_engine::notify_systemd(message));
+        py.detach(|| millpond::extend::notify_systemd(message));
     }
 
     fn await_ready(&self, py: Python<'_>, timeout_ms: u64) -> PyResult<()> {

@@ -3,9 +3,9 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use millpond::extend::testing::{Feed, TestHooks};
 use millpond::source::FedRecord;
 use millpond::{Builder, Datum};
-use millpond_engine::testing::{Feed, TestHooks};
 use millpond_testkit::{Collection, ManualClock};
 use pyo3::prelude::*;
 use pyo3::types::PyList;

@@ -68,11 +68,11 @@ def rust_options():
     """Returns the documented methods that consume a connector, by its type."""
     options = defaultdict(set)
     for text in rust_files(*(ROOT / crate / "src" for crate in CRATES)):
+        # The methods of `extend` are no options.
+        text = re.sub(r"(?ms)^#\[easy_ext.*?^\}", "", text)
         for name, body in re.findall(r"(?ms)^impl(?:<[^\n]*?>)? (?:\w+::)*(\w+)(?:<[^\n]*>)?(?: \{|\nwhere)\n(.*?)^\}", text):
             if re.search("(Source|Sink|Cluster|Connection|Topic|Registry)$", name) or name in IN_OTHER_CLASSES:
-                for attributes, method in re.findall(r"((?:#\[.*\]\s*)*)pub fn (\w+)(?:<.*>)?\(\s*(?:mut )?self\b", body):
-                    if "hidden" not in attributes:
-                        options[name].add(method)
+                options[name].update(re.findall(r"pub fn (\w+)(?:<.*>)?\(\s*(?:mut )?self\b", body))
     return options
 
 

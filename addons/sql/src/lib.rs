@@ -16,9 +16,13 @@ mod views;
 
 pub use console::{mount, mount_tables};
 pub use datafusion;
-#[doc(hidden)]
 pub use engine::types;
 pub use state::{Format, Rows, StateTables};
 pub use tables::Tables;
 pub use traits::{Sql, ToDataFrame, ToRdd};
 pub use views::{Chunk, UntypedView, View, Views};
+
+/// What add-ons and language bindings need, and programs do not. It may change in any release.
+pub mod extend {
+    pub use crate::tables::ArrowTables;
+}

@@ -10,10 +10,10 @@ use datafusion::arrow::datatypes::{Schema, SchemaRef};
 use datafusion::catalog::TableProvider;
 use datafusion::datasource::MemTable;
 use datafusion::prelude::{DataFrame, SessionContext};
+use millpond::extend::FileRecords;
+use millpond::extend::hash;
 use millpond::source::{Csv, Json};
 use millpond::{BatchTime, DStream, Error, Rdd, Result};
-use millpond_files::file_records::FileRecords;
-use millpond_state::hash;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
@@ -95,12 +95,6 @@ impl<'g> Tables<'g> {
         Ok(self.arrow_stream_as(name, stored, typed, chunks))
     }
 
-    /// Like [`stream`](Self::stream), for rows that are columns already.
-    #[doc(hidden)]
-    pub fn arrow_stream(self, name: &str, schema: SchemaRef, chunks: DStream<'g, RecordBatch>) -> Self {
-        self.arrow_stream_as(name, schema.clone(), schema, chunks)
-    }
-
     fn arrow_stream_as(
         mut self,
         name: &str,
@@ -112,13 +106,6 @@ impl<'g> Tables<'g> {
         let table = Table { origin, name: name.into(), schema, projection: None };
         self.streams.push((table, typed, chunks.map(move |chunk| (origin, chunk))));
         self
-    }
-
-    /// Like [`data_set`](Self::data_set), for rows that are columns already.
-    #[doc(hidden)]
-    pub fn arrow_data_set(mut self, name: &str, schema: SchemaRef, chunks: Vec<RecordBatch>) -> Result<Self> {
-        self.data_sets.push((name.into(), in_memory(name, schema.clone(), &schema, records::even(chunks)?)?));
-        Ok(self)
     }
 
     /// Adds a table with the records of an `Rdd`, which is computed now and kept in memory.
@@ -252,12 +239,6 @@ impl<'g> Tables<'g> {
         self.stream_of(sql, Output::RECORDS).map(|(.., records)| records).map_err(|error| error.context(label(sql)))
     }
 
-    /// Like [`query`](Self::query), with the result as columns. Also returns the result for an empty batch.
-    #[doc(hidden)]
-    pub fn arrow_query(self, sql: &str) -> Result<(SchemaRef, Vec<RecordBatch>, DStream<'g, RecordBatch>)> {
-        self.stream_of(sql, Output::CHUNKS).map_err(|error| error.context(label(sql)))
-    }
-
     fn stream_of<U: Send + 'static>(self, sql: &str, output: Output<U>) -> Result<(SchemaRef, Vec<U>, DStream<'g, U>)> {
         let Some(graph) = self.streams.first().map(|(.., stream)| stream.graph()) else {
             return Err(Error::configuration("no table is a stream. Call `dataframe` to query data sets alone"));
@@ -340,6 +321,26 @@ impl<'g> Tables<'g> {
 
     pub(crate) fn session(&self) -> Result<SessionContext> {
         Ok(engine::session(engine::config(), engine::environment(self.memory_limit_bytes).map_err(refused)?))
+    }
+}
+
+/// Methods of `Tables` for extensions.
+#[easy_ext::ext(ArrowTables)]
+impl<'g> Tables<'g> {
+    /// Like [`stream`](Self::stream), for rows that are columns already.
+    pub fn arrow_stream(self, name: &str, schema: SchemaRef, chunks: DStream<'g, RecordBatch>) -> Self {
+        self.arrow_stream_as(name, schema.clone(), schema, chunks)
+    }
+
+    /// Like [`data_set`](Self::data_set), for rows that are columns already.
+    pub fn arrow_data_set(mut self, name: &str, schema: SchemaRef, chunks: Vec<RecordBatch>) -> Result<Self> {
+        self.data_sets.push((name.into(), in_memory(name, schema.clone(), &schema, records::even(chunks)?)?));
+        Ok(self)
+    }
+
+    /// Like [`query`](Self::query), with the result as columns. Also returns the result for an empty batch.
+    pub fn arrow_query(self, sql: &str) -> Result<(SchemaRef, Vec<RecordBatch>, DStream<'g, RecordBatch>)> {
+        self.stream_of(sql, Output::CHUNKS).map_err(|error| error.context(label(sql)))
     }
 }
 

@@ -32,7 +32,6 @@ pub enum FieldType {
     /// A number, rounded to 64 bits.
     F64,
     /// A float, or a whole number that it holds exactly. Python chooses it for `int | float`.
-    #[doc(hidden)]
     Number,
     /// Text, or a value that serializes as text, such as a date.
     Text,
@@ -89,7 +88,6 @@ impl Declared {
     }
 
     /// Like [`encode`](Self::encode). Skipped fields get their values, as they do without a schema.
-    #[doc(hidden)]
     pub fn encode_whole<T: Serialize + DeserializeOwned>(&self, record: &T, out: &mut Vec<u8>) -> Result<()> {
         let unknown = OnceCell::new();
         let skipped = |of: &str, field: &str| {

@@ -37,10 +37,8 @@ use serde::{Deserialize, Serialize};
 pub use column::ColumnBuilder;
 pub use declared::{Declared, FieldType};
 pub use encoder::Encoder;
-#[doc(hidden)]
 pub use fields::check_fields;
 use flat::FlatBuilder;
-#[doc(hidden)]
 pub use millpond_values::{
     cells::{Time, TimeKind},
     walk::names::Meaning,

@@ -10,7 +10,6 @@ use crate::{Columns, Described};
 
 impl Columns {
     /// Returns the paths, such as `lines.price`, of the columns of `T` that have a meaning. A list or a map has that of its values.
-    #[doc(hidden)]
     pub fn meanings<T: DeserializeOwned>(names: &[String]) -> Result<Vec<(String, Meaning)>> {
         let structure = Shape::of::<T>().meant_text().to_owned();
         let (columns, mut found) = (Columns::find(Described { structure, names: names.to_vec() })?, Vec::new());

@@ -27,6 +27,7 @@ pub struct FileRecords<T> {
 }
 
 impl<T: Send + 'static> FileRecords<T> {
+    /// Opens a CSV file whose rows become records of a Rust type.
     pub fn csv(path: &Path, csv: Csv) -> Result<Self>
     where
         T: DeserializeOwned,
@@ -34,6 +35,7 @@ impl<T: Send + 'static> FileRecords<T> {
         Self::rows(path, csv, Typed(PhantomData))
     }
 
+    /// Opens a CSV file whose rows a decoder gets.
     pub fn rows(path: &Path, csv: Csv, decoder: impl DecodeRow<Item = T>) -> Result<Self> {
         let mut format = Format::lines();
         let rows = format.expect_csv(csv, decoder);

@@ -2,7 +2,6 @@
 //!
 //! Use the `millpond` crate, which re-exports everything a program needs.
 
-#[doc(hidden)]
 pub mod file_records;
 mod file_sink;
 mod file_source;
@@ -18,11 +17,17 @@ mod local_files;
 mod testing;
 
 pub use file_sink::{CsvCells, FileSink, committed_in};
-#[doc(hidden)]
 pub use file_sink::{CsvOptions, FileFormat, csv_header, export_csv_row};
 pub use file_source::{FileSource, TextFiles};
-#[doc(hidden)]
 pub use formats::{Cell, Column, DecodeRow, Row};
 pub use formats::{Csv, DateOrder, DecimalMark, Encoding, Quotes};
 pub use inspect::InspectFiles;
 pub use local_files::LocalFiles;
+
+/// What add-ons and language bindings need, and programs do not. It may change in any release.
+pub mod extend {
+    pub use crate::file_sink::FileSinkStaging;
+    pub use crate::file_source::FileSourceBytes;
+    pub use crate::file_source::formats::FileSourceRows;
+    pub use crate::file_source::marked::FileSourceMarked;
+}

@@ -167,7 +167,6 @@ impl KafkaConnection {
     }
 
     /// For an exit handler: refuses new clients in this process, and returns the number of those that are open.
-    #[doc(hidden)]
     pub fn begin_exit() -> usize {
         crate::exit::begin()
     }

@@ -45,3 +45,8 @@ pub use source::{
 };
 pub use tasks::KafkaTasks;
 pub use tokens::Token;
+
+/// What add-ons and language bindings need, and programs do not. It may change in any release.
+pub mod extend {
+    pub use crate::source::keyed::KafkaSourceKeyed;
+}

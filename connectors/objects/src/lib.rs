@@ -5,7 +5,6 @@
 //! `millpond::objects`. No type of the client libraries appears in a public signature.
 
 #[cfg(feature = "s3")]
-#[doc(hidden)]
 pub mod aws;
 #[cfg(any(feature = "s3", feature = "gcs", feature = "azure"))]
 mod clients;
@@ -42,3 +41,11 @@ pub use sink::ObjectSink;
 pub use table::sink::TableSink;
 #[cfg(feature = "parquet")]
 pub use {self::parquet::Parquet, millpond_columns::FieldType, shape::ColumnType};
+
+/// What add-ons and language bindings need, and programs do not. It may change in any release.
+pub mod extend {
+    #[cfg(feature = "parquet")]
+    pub use crate::sink::parquet::ObjectSinkEnums;
+    #[cfg(feature = "tables")]
+    pub use crate::table::sink::TableSinkEnums;
+}

@@ -29,5 +29,9 @@ mod zones;
 pub use rows::Rows;
 pub use sink::PostgresSink;
 pub use source::{AnyChange, Change, ChangeKind, Columns, PostgresReceiver, PostgresSource};
-#[doc(hidden)]
 pub use source::{interval::seconds_and_nanos, text::elements_of};
+
+/// What add-ons and language bindings need, and programs do not. It may change in any release.
+pub mod extend {
+    pub use crate::source::PostgresSourceTypes;
+}

@@ -13,7 +13,6 @@ mod protobuf;
 mod registry;
 #[cfg(feature = "registry")]
 mod schema;
-#[doc(hidden)]
 pub use millpond_values::cells as value;
 #[cfg(any(feature = "avro", feature = "protobuf"))]
 mod zigzag;

@@ -105,7 +105,6 @@ enum Command {
 /// Runs the command, for this crate's program and for the Python package. It may end the process.
 ///
 /// `launcher` has the words that start the command again, unless the current executable does.
-#[doc(hidden)]
 pub fn run(launcher: Vec<OsString>, arguments: impl IntoIterator<Item = OsString>) -> ExitCode {
     demo::LAUNCHER.get_or_init(|| launcher);
     let done = match Arguments::parse_from(arguments).command {

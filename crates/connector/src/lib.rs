@@ -16,7 +16,6 @@ pub mod bytes;
 mod chunk;
 pub mod clock;
 pub mod cluster;
-#[doc(hidden)]
 pub mod controls;
 pub mod failpoints;
 pub mod files;
@@ -25,14 +24,14 @@ pub mod files;
 mod formats_page;
 #[cfg(test)]
 mod formats_tests;
-#[doc(hidden)]
+#[expect(missing_docs, reason = "only Millpond's own crates use it")]
 pub mod http;
-#[doc(hidden)]
+#[expect(missing_docs, reason = "only Millpond's own crates use it")]
 pub mod incidents;
 pub mod inspect;
 #[cfg(test)]
 mod json_tests;
-#[doc(hidden)]
+#[expect(missing_docs, reason = "only Millpond's own crates use it")]
 pub mod legacy;
 pub mod log;
 mod needs;
@@ -51,19 +50,20 @@ mod task;
 mod testing;
 pub mod time;
 
-#[doc(hidden)]
 pub use backoff::Backoff;
-#[doc(hidden)]
 pub use blocking::block_on;
 pub use datum::Datum;
 pub use error::{BoxError, Error, ErrorKind, Result};
-#[doc(hidden)]
 pub use legacy::{Inherited, Legacy};
 #[doc(inline)]
 pub use millpond_values::{codec, datum, error, json};
-#[doc(hidden)]
 pub use millpond_values::{guard, printable, recorded, remedy, texts, walk};
 pub use needs::{Need, Needs};
 pub use process::Process;
 pub use size::{gibibytes, mebibytes};
 pub use time::{BatchTime, milliseconds, minutes, seconds};
+
+/// What add-ons and language bindings need, and programs do not. It may change in any release.
+pub mod extend {
+    pub use crate::receiver::ReceiverSourceHints;
+}

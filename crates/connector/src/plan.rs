@@ -47,10 +47,9 @@ impl PartitionPosition {
     }
 
     /// The name of the positions in which a source keeps [answers](crate::source::lookup), before their number.
-    #[doc(hidden)]
     pub const ANSWERS: &str = "\0answers/";
 
-    #[doc(hidden)]
+    /// Returns whether this is an entry for answers, and no position.
     pub fn is_answer(&self) -> bool {
         self.partition.starts_with(Self::ANSWERS)
     }

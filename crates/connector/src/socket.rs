@@ -8,6 +8,7 @@ use std::time::Duration;
 
 use super::receiver::{RawValues, Receiver, ReceiverHandle, ReceiverSource};
 use crate::error::Result;
+use crate::receiver::ReceiverSourceHints;
 use crate::source::OwnedRecord;
 
 /// Bytes per read.

@@ -28,7 +28,6 @@ pub struct Task {
 
 /// The [ids](Task::id) of all tasks of an application, and of the one that it continues. The sinks of a task find them in
 /// [`SinkStart::shared`](crate::sink::SinkStart::shared). Outside a cluster, they are not set.
-#[doc(hidden)]
 #[derive(Debug, Default)]
 pub struct Peers(OnceLock<Vec<String>>);
 
@@ -41,6 +40,7 @@ impl Peers {
         self.0.get_or_init(|| applications.into_iter().flat_map(ids).collect());
     }
 
+    /// Returns the ids of the tasks.
     pub fn ids(&self) -> &[String] {
         self.0.get().map_or(&[], Vec::as_slice)
     }

@@ -165,7 +165,6 @@ impl fmt::Display for BatchTime {
 }
 
 /// Converts days since the epoch to a Gregorian date (Howard Hinnant, "chrono-compatible low-level date algorithms").
-#[doc(hidden)]
 pub fn civil_from_days(days: i64) -> (i64, u32, u32) {
     let z = days + 719_468;
     let era = z.div_euclid(146_097);

@@ -29,7 +29,6 @@ mod observe;
 mod operators;
 mod protocol;
 mod runtime;
-#[doc(hidden)]
 pub mod simulation;
 mod storage;
 mod threads;
@@ -39,8 +38,6 @@ pub use compute::batch::{self, BatchContext, Broadcast};
 pub use compute::exec::{Accumulator, Speculation};
 pub use compute::rdd::{self, Rdd};
 pub use context::builder::Builder;
-#[doc(hidden)]
-pub use context::supervisor::notify_systemd;
 pub use context::testing;
 pub use handles::{Running, StreamingContext};
 pub use millpond_state::StateBackend;
@@ -50,8 +47,6 @@ pub use operators::calls::settings as calls;
 pub use protocol::admin as orders;
 pub use protocol::missed::MissedSlides;
 pub use protocol::pacing::rate;
-#[doc(hidden)]
-pub use storage::rescale::saved::save_cluster;
 pub use stream::{
     DStream, Difference, Epoch, Feed, Graph, Grouped, Lagged, MaterializedTable, PartInfo, State, Subscription,
     Summand, Values, VersionedTable,
@@ -66,8 +61,8 @@ pub mod console {
 
 /// Reading the state of a running context.
 pub mod state {
-    pub use crate::handles::LiveState;
     pub use crate::context::live_state::{AsOf, Get, GetMany, Scan};
+    pub use crate::handles::LiveState;
 }
 
 /// [`DStream`], a sequence of `Rdd`s with one per batch, and the [`Graph`] in which streams are described.
@@ -77,17 +72,61 @@ pub mod state {
 pub mod stream {
     pub use crate::graph::Graph;
     pub use crate::graph::epoch::Epoch;
-    pub use crate::graph::key_forms::KeyForms;
     pub use crate::graph::part_info::PartInfo;
     pub use crate::graph::stream::DStream;
     pub use crate::operators::calls::{Feed, Lagged, Replies, Subscription};
     pub use crate::operators::per_batch::remember::Slices;
     pub use crate::operators::state::by_batch::{Table, TableRow};
     pub use crate::operators::state::global::{BatchRecords, GlobalState};
-    pub use crate::operators::state::map_with_state::{Interpreter, State};
+    pub use crate::operators::state::map_with_state::State;
     pub use crate::operators::state::updates::{Updated, Updates, Values};
     pub use crate::operators::tables::{
         Difference, Grouped, LatestRows, MaterializedTable, RowsForEvents, Summand, VersionedTable,
     };
     pub use crate::operators::{collections, event_time as event};
+}
+
+/// What add-ons and language bindings need, and programs do not. It may change in any release.
+pub mod extend {
+    pub use crate::cluster::open::OneTask;
+    pub use crate::cluster::status::ClusterStatusOrders;
+    pub use crate::context::supervisor::notify_systemd;
+    pub use crate::graph::input_rules::GraphInputRules;
+    pub use crate::graph::key_forms::GraphKeyForms;
+    pub use crate::graph::key_forms::KeyForms;
+    pub use crate::graph::key_forms::StreamKeyForms;
+    pub use crate::graph::pacing::GraphPacing;
+    pub use crate::graph::parts::GraphChanges;
+    pub use crate::graph::readings::GraphReadings;
+    pub use crate::graph::steps::GraphSteps;
+    pub use crate::handles::running::RunningSupervision;
+    pub use crate::handles::watch::RunningCheckpoints;
+    pub use crate::inspect::state::SavedStateRows;
+    pub use crate::operators::calls::replies::RepliesByHand;
+    pub use crate::operators::event_time::EventPieces;
+    pub use crate::operators::event_time::join::EventKeyForms;
+    pub use crate::operators::event_time::screened::EventScreened;
+    pub use crate::operators::event_time::shuffle::EventKeepingKeys;
+    pub use crate::operators::event_time::wiring::EventKeyTexts;
+    pub use crate::operators::extend::StreamSlides;
+    pub use crate::operators::per_batch::keyed::PairPieces;
+    pub use crate::operators::per_batch::narrow::StreamPieces;
+    pub use crate::operators::replacements::GraphReplacements;
+    pub use crate::operators::replacements::ViewChanges;
+    pub use crate::operators::shuffle::operator::Retractions;
+    pub use crate::operators::state::global::BatchChoice;
+    pub use crate::operators::state::global::ReplicatedState;
+    pub use crate::operators::state::map_with_state::InterpretedState;
+    pub use crate::operators::state::map_with_state::Interpreter;
+    pub use crate::operators::state::update::ChunkUpdates;
+    pub use crate::operators::state::updates::InterruptibleValues;
+    pub use crate::operators::tables::TableEdits;
+    pub use crate::operators::tables::TableKeyForms;
+    pub use crate::operators::tables::derived::DerivedTable;
+    pub use crate::operators::tables::fills::FirstRecord;
+    pub use crate::operators::tables::joins::TableJoinParts;
+    pub use crate::operators::tables::keyed::MirroredTable;
+    pub use crate::operators::tables::versioned::RankedTable;
+    pub use crate::storage::rescale::saved::save_cluster;
+    pub use millpond_state::hash;
 }

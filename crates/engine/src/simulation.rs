@@ -6,8 +6,8 @@
 
 use std::sync::Arc;
 
-use crate::handles::{Either, Running, StreamingContext};
 use crate::context::builder::Builder;
+use crate::handles::{Either, Running, StreamingContext};
 pub use crate::threads::actor::{Actor, Simulator};
 use millpond_connector::error::Result;
 pub use millpond_connector::guard::Death;

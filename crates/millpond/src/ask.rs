@@ -11,6 +11,7 @@ use serde::de::DeserializeOwned;
 use crate::source::{ChannelSource, Push, Pusher, channel};
 use crate::stream::Replies;
 use crate::{Pending, Result};
+use millpond_engine::extend::RepliesByHand;
 
 /// Creates an [`Asker`], and the source of its requests. Each record is an id and a request. A stream of ids and answers ends with
 /// [`answer`](crate::DStream::answer). Ids and answers are remembered for at least `retention`.

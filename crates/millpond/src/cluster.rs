@@ -1,5 +1,6 @@
 //! [`Cluster`]: how processes on several machines share an application.
 
+use millpond_engine::extend::ClusterStatusOrders;
 use std::ops::Range;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -263,7 +264,7 @@ impl Cluster {
     /// # Errors
     /// Fails if a task still runs or was killed, if the name is taken, or if Kafka or the store cannot be reached.
     pub fn savepoint(self, application: &str, name: &str) -> Result<()> {
-        millpond_engine::save_cluster(&self.into_storage()?, application, name)
+        millpond_engine::extend::save_cluster(&self.into_storage()?, application, name)
     }
 
     /// Sets where checkpoints are uploaded to. Each application needs a place of its own.

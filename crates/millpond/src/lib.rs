@@ -17,10 +17,10 @@ pub use millpond_connector::{
     milliseconds, minutes, seconds,
 };
 pub use millpond_engine::{
-    Accumulator, BatchContext, Broadcast, Builder, ClusterStatus, ContextState, DStream, Difference,
-    Epoch, Feed, Graph, Grouped, InCluster, Lagged, MaterializedTable, MemberStatus, MissedSlides, Pending, Progress,
-    Rdd, Running, Speculation, State, StateBackend, StreamingContext, Subscription, Summand, TaskMove,
-    TaskStatus, Values, VersionedTable, calls, listen, orders, rate, rdd, stream,
+    Accumulator, BatchContext, Broadcast, Builder, ClusterStatus, ContextState, DStream, Difference, Epoch, Feed,
+    Graph, Grouped, InCluster, Lagged, MaterializedTable, MemberStatus, MissedSlides, Pending, Progress, Rdd, Running,
+    Speculation, State, StateBackend, StreamingContext, Subscription, Summand, TaskMove, TaskStatus, Values,
+    VersionedTable, calls, listen, orders, rate, rdd, stream,
 };
 #[cfg(feature = "kafka")]
 pub use millpond_kafka as kafka;
@@ -44,6 +44,7 @@ mod ask;
 #[cfg(feature = "kafka")]
 mod cluster;
 mod exit;
+pub mod extend;
 pub mod inspect;
 #[cfg(feature = "postgres")]
 mod postgres_tables;

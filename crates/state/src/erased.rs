@@ -17,7 +17,6 @@ use crate::view::{Found, View};
 use crate::visit::IsRemoved;
 
 /// An [`Operator`](crate::Operator) of any type, whose methods are described there.
-#[doc(hidden)]
 pub struct AnyOperator {
     pub(crate) shared: Arc<OperatorShared>,
     /// Their mutexes are never poisoned: the guard of a panicking task rolls back, so the partition stays consistent.
@@ -80,6 +79,7 @@ impl AnyOperator {
         task
     }
 
+    /// Passes on the states of keys, between two batches. Returns whether they could be read.
     pub fn read(&self, keys: &[KeyBytes], found: Found<'_>) -> Result<bool> {
         if self.shared.shared.check_poison().is_err() {
             return Ok(false);
@@ -119,10 +119,12 @@ impl AnyOperator {
         Ok(true)
     }
 
+    /// Passes on the committed states of keys, and returns their batch if they could be read.
     pub fn read_served(&self, keys: &[KeyBytes], found: Found<'_>) -> Result<Option<u64>> {
         self.view.as_ref().map_or(Ok(None), |view| view.read(&self.shared, keys, found))
     }
 
+    /// Records a measure of a key, so that the largest ones can be shown.
     pub fn note(&self, partition: usize, measure: Measure, key: &KeyBytes, amount: u64) {
         self.lock(partition).notable.note(measure, key.as_bytes(), amount);
     }

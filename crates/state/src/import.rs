@@ -30,7 +30,6 @@ impl StateStore {
     }
 
     /// Adds a stored operator without its rows, to find out whether a program could open it.
-    #[doc(hidden)]
     pub fn declare(&self, record: &OperatorRecord) -> Result<()> {
         self.inner.shared.database.create_operator(&record.name)?;
         lock(&self.inner.operators).stored.insert(record.name.clone(), record.clone());
@@ -38,7 +37,6 @@ impl StateStore {
     }
 
     /// Like [`import`](Self::import), for some of the encoded keys.
-    #[doc(hidden)]
     pub fn import_keys(
         &self,
         from: &StateReader,

@@ -244,7 +244,6 @@ impl OperatorShared {
 
 impl OperatorRecord {
     /// Returns the structures of keys and values with their meanings, where a note has them.
-    #[doc(hidden)]
     pub fn meant_structures(&self) -> [Option<Structure>; 2] {
         let note = self.key_shape.as_ref().and_then(|text| text.split_once(MEANING)).unwrap_or_default().1;
         let texts = serde_json::Deserializer::from_str(note).into_iter::<[Option<String>; 2]>().next();

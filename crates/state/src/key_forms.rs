@@ -6,7 +6,6 @@ use millpond_connector::datum::Token;
 use millpond_connector::{Datum, codec};
 
 /// Returns the types in a key, unless a part hides its type. Keys with different ones are never equal.
-#[doc(hidden)]
 pub fn form_of_datum(key: &Datum) -> Option<String> {
     Form::of(key, true, &mut BTreeSet::new()).whole_text()
 }

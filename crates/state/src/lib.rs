@@ -118,7 +118,6 @@ mod visit;
 pub use apply::Applying;
 pub use changes::ChangeLog;
 pub use checkpoint::{CHANGES_LIMIT, SnapshotInfo};
-#[doc(hidden)]
 pub use erased::AnyOperator;
 pub use error::{Error, ErrorKind, Result};
 pub use freeze::Frozen;
@@ -136,7 +135,6 @@ pub use operator::Operator;
 pub use options::{StateBackend, StoreOptions};
 pub use partition::Partition;
 pub use place::StateValue;
-#[doc(hidden)]
 pub use place::{Untyped, ValueType};
 pub use prefetch::{prefetch_heap, prefetch_key};
 pub use reader::StateReader;
@@ -146,7 +144,6 @@ pub use snapshot::{
     LocalSnapshotStore, Manifest, MemorySnapshotStore, Newest, OperatorRecord, Rejected, Snapshot, SnapshotFile,
     SnapshotStore, Verified, collect_garbage,
 };
-#[doc(hidden)]
 pub use spec::AnySpec;
 pub use spec::{Migrate, OperatorSpec};
 pub use statistics::OperatorStatistics;

@@ -58,13 +58,11 @@ impl<V: StateValue> Operator<V> {
     }
 
     /// Returns the types of some keys that were stored at the start, if they are datums.
-    #[doc(hidden)]
     pub fn stored_key_forms(&self) -> &std::collections::BTreeSet<String> {
         &self.core.shared.notes.stored_forms
     }
 
     /// Compares the types of encoded keys with the stored ones, before they get rows.
-    #[doc(hidden)]
     pub fn show_keys(&self, keys: &mut dyn Iterator<Item = crate::KeyBytes>) {
         self.core.shared.watch_forms(keys.map(|key| self.core.shared.form_of(key.as_bytes())));
     }

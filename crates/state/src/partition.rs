@@ -143,13 +143,11 @@ impl<V: StateValue> Partition<V> {
     }
 
     /// Prefetches the rows of a block of keys that will be looked up one by one, and empties the block.
-    #[doc(hidden)]
     pub fn expect(&self, block: &mut KeyBlock) {
         self.core.table.candidates(&block.keys[..std::mem::take(&mut block.len)], &mut block.found);
     }
 
     /// Runs look-ups of keys that come from stored state, such as those of timers. They do not show which keys the program makes.
-    #[doc(hidden)]
     pub fn recall<R>(&mut self, look_up: impl FnOnce(&mut Self) -> R) -> R {
         let known = self.core.fresh.len();
         let found = look_up(self);

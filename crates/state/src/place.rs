@@ -19,7 +19,6 @@ impl<V: Serialize + DeserializeOwned + Clone + Send + 'static> StateValue for V 
 pub type Untyped = Box<dyn Any>;
 
 /// A type of state.
-#[doc(hidden)]
 #[derive(Clone, Copy)]
 pub struct ValueType {
     pub(crate) id: TypeId,
@@ -31,6 +30,7 @@ pub struct ValueType {
 }
 
 impl ValueType {
+    /// Describes `V`.
     pub fn of<V: StateValue>() -> Self {
         ValueType {
             id: TypeId::of::<V>(),

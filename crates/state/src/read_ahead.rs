@@ -30,6 +30,7 @@ impl<V: StateValue> Operator<V> {
 }
 
 impl AnyOperator {
+    /// Begins to read the keys that a batch is about to need.
     pub fn read_ahead(&self, keys: Box<dyn FnOnce() -> Vec<KeyBytes> + '_>) {
         let (operator, shared) = (&self.shared, &self.shared.shared);
         if !shared.database.is_cold() {

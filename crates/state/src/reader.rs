@@ -112,7 +112,7 @@ impl StateReader {
         self.scan_shards(operator, 0..self.shards, each)
     }
 
-    #[doc(hidden)]
+    /// Passes on the keys of some shards with their states, while `each` returns true.
     pub fn scan_shards<V: StateValue, E: From<Error>>(
         &self,
         operator: &str,
@@ -126,7 +126,6 @@ impl StateReader {
     }
 
     /// Like [`scan_typed`](Self::scan_typed), compiled once for all types.
-    #[doc(hidden)]
     pub fn scan_untyped<E: From<Error>>(
         &self,
         operator: &str,
@@ -211,7 +210,7 @@ impl StateReader {
         self.record(operator).map(structures)
     }
 
-    #[doc(hidden)]
+    /// Returns what the checkpoint records of an operator.
     pub fn record(&self, operator: &str) -> Result<&OperatorRecord> {
         let record = self.operators.iter().find(|known| known.name == operator);
         record.ok_or_else(|| Error::misuse(format!("the snapshot has no operator `{operator}`")))

@@ -68,7 +68,6 @@ impl<V: StateValue> Partition<V> {
     }
 
     /// Like [`release_loaded`](Self::release_loaded), however few slots were loaded. For large values.
-    #[doc(hidden)]
     #[cold]
     pub fn release(&mut self) -> Result<()> {
         self.core.report();

@@ -51,24 +51,35 @@ pub(crate) type Rescue = Box<dyn Fn(&[u8], &[u8]) -> Result<Option<Untyped>> + S
 pub struct OperatorSpec<V>(pub(crate) AnySpec, PhantomData<fn() -> V>);
 
 /// An [`OperatorSpec`] of any type, whose methods describe the fields.
-#[doc(hidden)]
 pub struct AnySpec {
+    /// The type of the states.
     pub of: ValueType,
+    /// The name of the operator.
     pub name: String,
+    /// The kind of the operator.
     pub kind: String,
+    /// The version of its schema.
     pub version: u32,
     pub(crate) keys: Option<Describe>,
+    /// Its committed state can be read while a batch runs.
     pub is_served: bool,
+    /// Tools do not show its contents.
     pub is_hidden: bool,
+    /// The type that a language binding has declared.
     pub declared_type: Option<String>,
     /// By stored kind and version, each with the type that it reads.
     migrations: BTreeMap<(String, u32), (Describe, MigrateFrom)>,
     /// A migration that the caller has chosen for what is stored.
     pub chosen: Option<Migrate<Untyped>>,
+    /// What happens to a state that cannot be decoded.
     pub rescue: Option<Rescue>,
+    /// The codec of the keys.
     pub key_codec: Option<KeyCodec>,
+    /// Keys keep the trailing zeros of decimals.
     pub has_exact_decimals: bool,
+    /// Equal numbers of different types are one key.
     pub merges_equal_values: bool,
+    /// Refuses keys whose classes have changed.
     pub check_classes: Option<CheckClasses>,
     /// Changed classes and types of keys are noted instead of refused.
     pub accepts_changed_keys: bool,
@@ -189,6 +200,7 @@ impl<V: StateValue> OperatorSpec<V> {
 }
 
 impl AnySpec {
+    /// Creates a description without migrations.
     pub fn new(of: ValueType, name: String, kind: String) -> Self {
         AnySpec {
             of,
@@ -212,6 +224,7 @@ impl AnySpec {
         }
     }
 
+    /// Declares the type of the keys.
     pub fn set_keys<K: DeserializeOwned>(&mut self) {
         self.keys = Some(describe::<K>);
     }
@@ -317,7 +330,6 @@ fn keys_fit(recorded: &str, tracer: u32, describe: Describe) -> bool {
 
 impl OperatorRecord {
     /// Returns whether 19 and 19.0 are two keys here, if the keys are datums.
-    #[doc(hidden)]
     pub fn splits_equal_values(&self) -> bool {
         self.key_shape
             .as_deref()

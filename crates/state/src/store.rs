@@ -102,7 +102,6 @@ impl StateStore {
     }
 
     /// Like [`open`](Self::open). Empty state opens the `expected` operators faster.
-    #[doc(hidden)]
     pub fn open_for(
         expected: &[&str],
         directory: &Path,
@@ -182,7 +181,7 @@ impl StateStore {
         Ok(self.any_operator(spec.0)?.typed())
     }
 
-    #[doc(hidden)]
+    /// Opens an operator whose type is erased.
     pub fn any_operator(&self, mut spec: AnySpec) -> Result<Arc<AnyOperator>> {
         let shared = &self.inner.shared;
         shared.check_poison()?;
@@ -424,7 +423,6 @@ impl StateStore {
     }
 
     /// Judges the keys of a batch, if they are datums. Call it with no task open.
-    #[doc(hidden)]
     pub fn check_key_types(&self) -> millpond_connector::Result<()> {
         lock(&self.inner.operators).open.iter().try_for_each(|operator| operator.shared.check_key_types())
     }

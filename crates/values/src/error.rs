@@ -83,7 +83,6 @@ impl Error {
     }
 
     /// Wraps what a function of the user has returned. If the first [`Error`] among its causes is a `Retry`, the function says "later".
-    #[doc(hidden)]
     #[cold]
     pub fn of_function(what: impl Into<String>, cause: impl Into<BoxError>) -> Self {
         let cause = cause.into();
@@ -96,44 +95,41 @@ impl Error {
         Error::new(kind, what).with_source(cause).or_later()
     }
 
-    #[doc(hidden)]
+    /// Returns whether the first [`Error`] among the causes is a `Retry`.
     pub fn says_later(error: &BoxError) -> bool {
         let mut causes = std::iter::successors(Some(&**error as &(dyn StdError + 'static)), |cause| (*cause).source());
         causes.find_map(|cause| cause.downcast_ref::<Error>()).is_some_and(|error| error.kind() == ErrorKind::Retry)
     }
 
     /// Makes a `Retry` postpone its batch without limit, whatever `recovery_attempts` is.
-    #[doc(hidden)]
     pub fn or_later(mut self) -> Self {
         self.inner.is_later = self.kind() == ErrorKind::Retry;
         self
     }
 
-    #[doc(hidden)]
+    /// See [`or_later`](Self::or_later).
     pub fn is_later(&self) -> bool {
         self.inner.is_later
     }
 
     /// Notes that the batch could go on without some record, although a setting can help too.
-    #[doc(hidden)]
     pub fn of_record(mut self) -> Self {
         self.inner.is_of_record = true;
         self
     }
 
-    #[doc(hidden)]
+    /// See [`of_record`](Self::of_record). It holds for each error of the program too.
     pub fn is_of_record(&self) -> bool {
         self.inner.is_of_record || self.kind() == ErrorKind::Program
     }
 
     /// Notes whether the program has limited the wait for the part that has failed.
-    #[doc(hidden)]
     pub fn limited(mut self, is_limited: bool) -> Self {
         self.inner.is_limited |= is_limited;
         self
     }
 
-    #[doc(hidden)]
+    /// See [`limited`](Self::limited).
     pub fn is_limited(&self) -> bool {
         self.inner.is_limited
     }

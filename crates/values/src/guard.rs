@@ -5,7 +5,7 @@
 //! not guarded one by one: the task that calls them is ([`Place::Task`]).
 //!
 //! Sources, sinks and similar trait objects are wrapped in [`UserCode`], which allows access only through this module.
-//! `tests/conformance/user_code.rs` makes user code panic at every [`Place`].
+//! `tests/conformance/runtime/user_code.rs` makes user code panic at every [`Place`].
 
 use std::any::Any;
 use std::cell::Cell;

@@ -4,26 +4,22 @@
 //! Use `millpond`, or `millpond-connector` for a connector. Both re-export what a program needs of this crate.
 
 #[cfg(feature = "trees")]
-#[doc(hidden)]
+#[expect(missing_docs, reason = "only Millpond's own crates use it")]
 pub mod cells;
 pub mod codec;
 pub mod datum;
 pub mod error;
-#[doc(hidden)]
+#[expect(missing_docs, reason = "only Millpond's own crates use it")]
 pub mod guard;
 pub mod json;
-#[doc(hidden)]
 pub mod legacy;
-#[doc(hidden)]
 pub mod printable;
-#[doc(hidden)]
 pub mod reasons;
 pub mod recorded;
-#[doc(hidden)]
+#[expect(missing_docs, reason = "only Millpond's own crates use it")]
 pub mod remedy;
-#[doc(hidden)]
 pub mod texts;
-#[doc(hidden)]
+#[expect(missing_docs, reason = "only Millpond's own crates use it")]
 pub mod walk;
 
 pub use datum::Datum;

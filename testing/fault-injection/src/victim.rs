@@ -20,6 +20,7 @@ use serde::{Deserialize, Serialize};
 pub use self::questions::{Answer, Asker};
 use crate::broken::BrokenLog;
 use crate::recipe::Recipe;
+use millpond::extend::OneTask;
 
 /// Environment variable that turns a program into a victim. Contains a [`Setup`] as JSON.
 pub const VICTIM: &str = "MILLPOND_VICTIM";

@@ -4,6 +4,7 @@ use millpond::Running;
 use millpond_connector::clock::SystemClock;
 
 use super::*;
+use millpond::extend::OneTask;
 
 /// A process compares its wall clock with that of the others.
 struct ManualBatches(Arc<ManualClock>);

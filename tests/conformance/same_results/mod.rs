@@ -20,8 +20,9 @@ use millpond_connector::files::MemoryFiles;
 use millpond_testkit::{Collection, ManualClock};
 use tempfile::TempDir;
 
+use crate::cluster::event_time::Clicks;
 use crate::support::{LIMIT, until};
-use crate::task_times::Clicks;
+use millpond::extend::OneTask;
 
 const PARTITIONS: u64 = 10;
 

@@ -10,9 +10,10 @@ use millpond_connector::files::MemoryFiles;
 
 use super::store::Store;
 use super::*;
-use crate::cluster_store::Objects;
+use crate::cluster::event_time::Clicks;
+use crate::cluster::faulty_store::Objects;
 use crate::support::until;
-use crate::task_times::Clicks;
+use millpond::extend::ClusterStatusOrders;
 
 struct Application {
     bench: Bench,
@@ -27,11 +28,7 @@ impl Application {
         Application { bench: Bench::new(), storage, clicks: Clicks::of(["a".into()]) }
     }
 
-    fn start(
-        &self,
-        machine: &str,
-        pipeline: impl Fn(Pairs<'_>, &Collection) + Send + Sync + 'static,
-    ) -> Running {
+    fn start(&self, machine: &str, pipeline: impl Fn(Pairs<'_>, &Collection) + Send + Sync + 'static) -> Running {
         self.start_with(self.storage.clone(), machine, pipeline)
     }
 

@@ -12,6 +12,7 @@ use millpond::source::{Pusher, channel};
 use super::real_time::{App, INTERVAL_MS, Numbers, start};
 use super::{calls, runtime, verdict};
 use crate::support::{LIMIT, until};
+use millpond::extend::GraphPacing;
 
 type Pipeline = for<'g> fn(DStream<'g, u64>) -> DStream<'g, u64>;
 

@@ -4,8 +4,8 @@ use millpond::orders::SeekTo;
 use millpond::source::PartitionedSource;
 
 use super::*;
+use crate::cluster::event_time::Clicks;
 use crate::support::until;
-use crate::task_times::Clicks;
 
 /// Runs a pipeline on a log until it has committed this many records in all.
 fn run_log(bench: &Bench, clicks: &Clicks, count: usize, pipeline: fn(Pairs<'_>) -> Pairs<'_>) -> Result<Vec<u64>> {

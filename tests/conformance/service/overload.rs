@@ -7,8 +7,8 @@ use millpond::event::{EventStream, Watermarks};
 use millpond::source::PartitionedSource;
 
 use super::*;
+use crate::cluster::event_time::Clicks;
 use crate::support::until;
-use crate::task_times::Clicks;
 
 /// Takes as many ms as its key says.
 fn slowly(pairs: Pairs<'_>) -> Pairs<'_> {

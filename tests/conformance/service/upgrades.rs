@@ -5,6 +5,7 @@ use millpond_wal::{LocalBatchLog, LogOptions};
 
 use super::*;
 use crate::support::until;
+use millpond::extend::GraphInputRules;
 
 /// Opens the log of a stopped application, and returns its plans.
 fn log_of(bench: &Bench) -> (LocalBatchLog, Vec<BatchPlan>) {

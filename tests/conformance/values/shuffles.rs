@@ -11,12 +11,11 @@ use millpond_connector::cluster::{ClusterStorage, MemoryTasks};
 use millpond_connector::files::MemoryFiles;
 use millpond_testkit::Collection;
 
-use super::Storable;
-use super::assert_says;
 use super::types::{Basket, Ordinary, decimal, ordinary};
 use super::versions::{Account, Signed, WithDefault, accounts};
+use super::{Storable, assert_says};
+use crate::cluster::tasks::Lines;
 use crate::support::until;
-use crate::tasks::Lines;
 
 /// Four tasks. Their input is a single line, for which one of them sends all records.
 struct Cluster {

@@ -7,7 +7,7 @@ use millpond::event::Watermarks;
 use millpond::source::{Pusher, ReceiverSource, channel, requests};
 use millpond::{Builder, ErrorKind, InCluster, Result, Running, StateBackend};
 use millpond_connector::block_on;
-use millpond_engine::save_cluster;
+use millpond_engine::extend::save_cluster;
 use tempfile::TempDir;
 
 use super::inputs::{CoPartitioned, Sender};
@@ -314,7 +314,7 @@ fn pushes_through_both_processes_keep_their_order_by_key_and_either_reads_them_o
         }
         block_on(process.processed(LIMIT)).unwrap();
         let numbers = process.state::<String, u64>("numbers").unwrap();
-        assert_eq!(numbers.get_many(&keys).unwrap(), vec![Some(number); keys.len()]);
+        assert_eq!(*numbers.get_many(&keys).unwrap(), vec![Some(number); keys.len()]);
         assert!(keys.iter().all(|key| block_on(Box::pin(numbers.get_async(key))).unwrap() == Some(number)));
         assert_eq!(numbers.get("unknown").unwrap(), None);
     }
@@ -375,7 +375,7 @@ fn processed_waits_for_a_shuffle_that_holds_the_records_of_a_window() {
         keys.iter().for_each(|key| pusher.push_blocking((key.clone(), 1)).unwrap());
         block_on(process.processed(LIMIT)).unwrap();
         let sums = process.state::<String, u64>("sums").unwrap();
-        assert_eq!(sums.get_many(&keys).unwrap(), vec![Some(sum); keys.len()]);
+        assert_eq!(*sums.get_many(&keys).unwrap(), vec![Some(sum); keys.len()]);
     }
 }
 

@@ -11,6 +11,7 @@ use millpond::{DStream, Graph, seconds};
 use millpond_upgrade::Ending;
 
 use crate::tables::{Change, continue_changes};
+use millpond::extend::MirroredTable;
 
 /// Returns the sorted numbers of a batch as one line.
 fn line<'g>(graph: &Graph<'g>, numbers: impl IntoIterator<Item = DStream<'g, u64>>) -> DStream<'g, String> {

@@ -5,10 +5,10 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Instant;
 
 use millpond::StreamingContext;
+use millpond::cluster_storage::{ClusterStorage, MemoryTasks};
+use millpond::files::MemoryFiles;
 use millpond::prelude::*;
 use millpond::source::{OwnedRecord, PartitionedLog, PartitionedSource, Queue};
-use millpond_connector::cluster::{ClusterStorage, MemoryTasks};
-use millpond_connector::files::MemoryFiles;
 use millpond_graph::{Edge, EdgeStream, Merge, PageRank};
 use millpond_testkit::{Collection, KillTest};
 use tempfile::TempDir;

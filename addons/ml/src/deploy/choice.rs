@@ -6,7 +6,7 @@ use std::sync::{Arc, Condvar, Mutex, PoisonError, Weak};
 use std::time::Duration;
 
 use millpond::BatchTime;
-use millpond_connector::Inherited;
+use millpond::extend::Inherited;
 
 use super::lock;
 use super::state::{Deployment, version_of};

@@ -12,13 +12,16 @@ use std::ops::Deref;
 use std::sync::atomic::AtomicU64;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
+use millpond::extend::remedy::{Term, setting};
 use millpond::source::{FedRecord, Pusher, Relay, channel};
 use millpond::stream::GlobalState;
 use millpond::{Error, ErrorKind, Graph, Result};
-use millpond_connector::remedy::{Term, setting};
 
 use crate::Model;
 use choice::{Chooser, Versions, Wishes};
+use millpond::extend::BatchChoice;
+use millpond::extend::GraphInputRules;
+use millpond::extend::ReplicatedState;
 use shared::{SharedFiles, Stored};
 use state::{MAX_FILE_BYTES, Update, version_of};
 
@@ -55,7 +58,7 @@ impl<M> Versioned<M> {
         &self.version
     }
 
-    #[doc(hidden)]
+    /// Adds the version of a model to its error.
     pub fn explain(version: &str, error: Error) -> Error {
         if error.kind() != ErrorKind::Program {
             return error;
@@ -238,8 +241,7 @@ impl<M: Deployable> Deploy<M> {
         Ok(Update::pieces(file.as_ref()).map(record).collect())
     }
 
-    /// Returns what [`replace`](Self::replace) would. It is public for the Python package.
-    #[doc(hidden)]
+    /// Returns what [`replace`](Self::replace) would.
     pub fn version_of(&self, file: &[u8]) -> String {
         version_of(file)
     }

@@ -1,7 +1,7 @@
 //! A regression that needs no scaling: AdaGrad on features that it standardizes itself.
 
 use millpond::Result;
-use millpond_connector::incidents::{Incident, Incidents};
+use millpond::extend::incidents::{Incident, Incidents};
 use serde::{Deserialize, Serialize};
 
 use super::{LinearModel, Link};

@@ -28,8 +28,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use millpond::DStream;
+use millpond::extend::codec;
 use millpond::rdd::{Key, Value};
-use millpond_connector::codec;
 use xxhash_rust::xxh3::xxh3_64;
 
 pub use distinct::{Distinct, Item};

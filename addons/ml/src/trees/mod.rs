@@ -9,8 +9,8 @@ mod xgboost;
 use std::collections::BTreeMap;
 use std::fmt;
 
+use millpond::extend::guard;
 use millpond::{Error, ErrorKind, Result};
-use millpond_connector::guard;
 
 use crate::Deployable;
 use crate::vectors::{require, sigmoid};

@@ -8,7 +8,7 @@ use millpond::cluster_storage::{ClusterStorage, MemoryTasks, Task};
 use millpond::files::MemoryFiles;
 use millpond::prelude::*;
 use millpond::source::{OwnedRecord, PartitionedLog, PartitionedSource, Relay, RelayWriter, Source};
-use millpond::{StreamingContext, Error, Result, Running};
+use millpond::{Error, Result, Running, StreamingContext};
 use millpond_ml::prelude::*;
 use millpond_ml::{Deploy, Deployment};
 use millpond_testkit::Collection;

@@ -3,10 +3,10 @@
 use std::sync::Arc;
 use std::time::Instant;
 
+use millpond::cluster_storage::{ClusterStorage, MemoryTasks};
+use millpond::files::MemoryFiles;
 use millpond::prelude::*;
 use millpond::source::{Queue, QueueSource};
-use millpond_connector::cluster::{ClusterStorage, MemoryTasks};
-use millpond_connector::files::MemoryFiles;
 use millpond_ml::anomaly::{HalfSpaceTrees, Histograms, Loda, Masses};
 use millpond_ml::drift::{Adwin, AdwinWindow, CumulativeSums, Drift, PageHinkley};
 use millpond_ml::{Detect, DetectByKey, Detector, Random};

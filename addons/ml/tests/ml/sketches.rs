@@ -1,8 +1,8 @@
 //! Sketches: their bounds, their stored form, and their bytes in Python's `datasketches`.
 
 use datasketches::tdigest::TDigestMut;
+use millpond::extend::codec;
 use millpond::prelude::*;
-use millpond_connector::codec;
 use millpond_ml::Random;
 use millpond_ml::sketch::{Distinct, HeavyHitters, Quantiles, Sketch, SketchByKey};
 use millpond_testkit::{KillTest, batches};

@@ -54,7 +54,7 @@ fn on_each_batch<'g>(node: &Arguments<'_>, inputs: Vec<(Arguments<'_>, Stream<'g
         if let Err(error) = output.records(&rows) {
             // With its further lines, Python would raise it as the failure of a task.
             return Err(
-                Error::configuration(millpond_connector::printable::first_line(&error)).context("for an empty batch")
+                Error::configuration(millpond::extend::printable::first_line(&error)).context("for an empty batch")
             );
         }
     }

@@ -79,16 +79,16 @@ impl StateTables {
                     "the console of a cluster has no SQL. Use StateTables(running).query in a route of your own",
                 ));
             }
-            millpond_sql::mount_tables(&running.handle.console(), self.tables.clone())})
+            millpond_sql::mount_tables(&running.handle.console(), self.tables.clone())
+        })
     }
 }
 
 fn open(arguments: &Arguments<'_>) -> Result<millpond_sql::StateTables> {
-    let mut tables =
-        match arguments.optional::<Bound<'_, Running>>("running")? {
-            Some(running) => millpond_sql::StateTables::of_cluster(&running.get().handle)?,
-            None => millpond_sql::StateTables::new(arguments.get::<PathBuf>("directory")?)?,
-        };
+    let mut tables = match arguments.optional::<Bound<'_, Running>>("running")? {
+        Some(running) => millpond_sql::StateTables::of_cluster(&running.get().handle)?,
+        None => millpond_sql::StateTables::new(arguments.get::<PathBuf>("directory")?)?,
+    };
     for (name, directory) in arguments.get::<Vec<(String, PathBuf)>>("attach")? {
         tables = tables.attach(&name, directory)?;
     }

@@ -2,8 +2,8 @@
 
 use std::io::{self, Write};
 
+use millpond::console::{Console, Request, Response};
 use millpond::{Error, ErrorKind, Result};
-use millpond_console::{Console, Request, Response};
 
 use crate::{Format, StateTables, engine};
 

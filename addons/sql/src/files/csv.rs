@@ -10,10 +10,10 @@ use datafusion::arrow::compute::kernels::cast_utils::{Parser, string_to_datetime
 use datafusion::arrow::compute::{CastOptions, cast_with_options};
 use datafusion::arrow::datatypes::{DataType, Date32Type, Field, Schema, TimeUnit};
 use millpond::Result;
+use millpond::extend::FileRecords;
+use millpond::extend::remedy::Term;
+use millpond::extend::{Cell, DecodeRow, Row};
 use millpond::source::{Csv, RecordRef};
-use millpond_connector::remedy::Term;
-use millpond_files::file_records::FileRecords;
-use millpond_files::{Cell, DecodeRow, Row};
 
 use super::{Listing, Provider, place, type_of_fractions, unfit};
 use crate::digits::Digits;

@@ -8,9 +8,9 @@ use std::sync::Arc;
 use datafusion::arrow::datatypes::{DataType, Field, Fields, Schema};
 use datafusion::arrow::json::ReaderBuilder;
 use datafusion::arrow::json::reader::infer_json_schema_from_iterator;
+use millpond::extend::FileRecords;
 use millpond::source::{DecodeWith, RecordRef, Utf8};
 use millpond::{BoxError, Result};
-use millpond_files::file_records::FileRecords;
 use serde_json::{Map, Value};
 
 use super::{Listing, Provider, place, type_of_fractions, unfit};

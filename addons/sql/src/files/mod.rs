@@ -19,9 +19,9 @@ use datafusion::execution::{SendableRecordBatchStream, TaskContext};
 use datafusion::physical_plan::stream::RecordBatchStreamAdapter;
 use datafusion::physical_plan::streaming::PartitionStream;
 use datafusion::prelude::{ParquetReadOptions, SessionContext};
+use millpond::extend::FileRecords;
 use millpond::source::RecordRef;
 use millpond::{Error, Result};
-use millpond_files::file_records::FileRecords;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 

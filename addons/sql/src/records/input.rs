@@ -5,9 +5,9 @@ use std::sync::Arc;
 use datafusion::arrow::array::RecordBatch;
 use datafusion::arrow::datatypes::{DataType, Field, FieldRef, Schema, SchemaRef};
 use millpond::Result;
+use millpond::extend::codec::{Body, Fields, Shape, Structure, Type};
+use millpond::extend::walk::names::Meaning;
 use millpond_columns::Columns;
-use millpond_connector::codec::{Body, Fields, Shape, Structure, Type};
-use millpond_connector::walk::names::Meaning;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 

@@ -5,8 +5,8 @@ use std::any::type_name;
 use datafusion::arrow::array::RecordBatch;
 use datafusion::arrow::datatypes::{DataType, Field, Schema, SchemaRef};
 use datafusion::logical_expr::LogicalPlan;
+use millpond::extend::codec;
 use millpond::{Error, Result};
-use millpond_connector::codec;
 use serde::de::DeserializeOwned;
 
 use super::Input;

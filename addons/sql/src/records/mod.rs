@@ -6,9 +6,9 @@ mod mapping;
 use datafusion::arrow::array::RecordBatch;
 use datafusion::arrow::compute::BatchCoalescer;
 use datafusion::common::hash_utils::{RandomState, create_hashes};
+use millpond::extend::hash;
 use millpond::{Rdd, Result};
 use millpond_columns::{Columns, Encoder};
-use millpond_state::hash;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 

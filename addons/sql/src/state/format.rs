@@ -15,8 +15,8 @@ use datafusion::arrow::util::pretty::pretty_format_batches;
 use datafusion::parquet::arrow::ArrowWriter;
 use datafusion::parquet::basic::Compression;
 use datafusion::parquet::file::properties::WriterProperties;
+use millpond::extend::export_csv_row;
 use millpond::{Error, ErrorKind, Result};
-use millpond_files::export_csv_row;
 
 use super::Rows;
 use crate::engine::failed;

@@ -3,9 +3,9 @@
 use std::borrow::Cow;
 use std::collections::HashMap;
 
+use millpond::extend::codec::{self, Special};
 use millpond::inspect::{SavedState, StoredValue};
 use millpond::{Error, ErrorKind, Result};
-use millpond_connector::codec::{self, Special};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 

@@ -1,7 +1,7 @@
 //! Which tables each kind of operator has, and where their columns are in its stored rows (docs/formats-state.md).
 
+use millpond::extend::codec::{Leaf, Shape, Special, Structure, Type};
 use millpond::inspect::{SavedOperator, SavedState};
-use millpond_connector::codec::{Leaf, Shape, Special, Structure, Type};
 
 use self::Origin::{At, Expiry, Position};
 

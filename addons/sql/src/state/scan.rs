@@ -4,10 +4,10 @@ use std::sync::Arc;
 
 use datafusion::arrow::array::{ArrayRef, AsArray, RecordBatch, new_null_array};
 use datafusion::arrow::datatypes::{DataType, Field, Schema, SchemaRef};
+use millpond::extend::codec::{Special, Type};
 use millpond::inspect::{SavedState, StoredValue};
 use millpond::{Datum, Error, ErrorKind, Result};
 use millpond_columns::ColumnBuilder;
-use millpond_connector::codec::{Special, Type};
 
 use super::datums::{self, Kind};
 use super::items::{self, Row};

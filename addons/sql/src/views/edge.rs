@@ -20,8 +20,7 @@ use crate::engine::{external, failed};
 const JOINED_BYTES: usize = 1 << 20;
 const ROW_WEIGHT: usize = JOINED_BYTES / 8192;
 
-/// Changes as columns. It is public for the Python package.
-#[doc(hidden)]
+/// Changes as columns.
 #[derive(Clone, Debug)]
 pub struct Chunk {
     pub rows: RecordBatch,

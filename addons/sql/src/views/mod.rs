@@ -144,7 +144,6 @@ impl<'g> Views<'g> {
 }
 
 /// The same for records whose columns are known only at run time. This is public for the Python package.
-#[doc(hidden)]
 impl<'g> Views<'g> {
     pub fn stream_as<T: Send + 'static>(
         self,

@@ -8,10 +8,10 @@ use std::sync::Arc;
 use datafusion::arrow::array::{ArrayRef, NullArray, RecordBatch};
 use datafusion::arrow::datatypes::SchemaRef;
 use datafusion::common::exec_err;
+use millpond::extend::incidents::Incident;
+use millpond::extend::incidents::Incidents;
 use millpond::rdd::{Key, Value};
 use millpond::{DStream, Error, MaterializedTable, Result, State};
-use millpond_connector::incidents::Incident;
-use millpond_connector::incidents::Incidents;
 use serde::de::DeserializeOwned;
 
 use super::arrays;
@@ -119,8 +119,7 @@ fn key_of(rows: &RecordBatch, key: &[usize]) -> Result<RecordBatch> {
     if key.is_empty() { unit() } else { rows.project(key) }.map_err(failed)
 }
 
-/// A [`View`] with columns in place of records. It is public for the Python package.
-#[doc(hidden)]
+/// A [`View`] with columns in place of records.
 pub struct UntypedView<'g> {
     pub(super) name: String,
     pub(super) schema: SchemaRef,

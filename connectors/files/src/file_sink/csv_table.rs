@@ -30,7 +30,6 @@ impl Default for CsvOptions {
 
 impl CsvOptions {
     /// Refuses settings with which the files could not be read.
-    #[doc(hidden)]
     pub fn check(&self) -> Result<()> {
         if !self.separator.is_ascii() || b"\"\r\n".contains(&self.separator) {
             return Err(Error::configuration(
@@ -153,7 +152,6 @@ impl CsvTable {
 }
 
 /// Returns the header of a file that a CSV sink has written, with its line end.
-#[doc(hidden)]
 pub fn csv_header(mut file: impl BufRead) -> io::Result<Vec<u8>> {
     let mut header = Vec::new();
     // A quoted name may have line breaks.

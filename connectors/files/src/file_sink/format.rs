@@ -25,7 +25,6 @@ pub enum FileFormat {
 
 impl FileFormat {
     /// Returns the format of CSV files.
-    #[doc(hidden)]
     pub fn csv(options: CsvOptions) -> Self {
         FileFormat::Csv(Box::new(CsvTable::new(options)))
     }
@@ -35,13 +34,11 @@ impl FileFormat {
     }
 
     /// Looks at records before they are appended to a file. Returns whether they must begin a new file.
-    #[doc(hidden)]
     pub fn admit(&mut self, records: &Records) -> Result<bool> {
         if let FileFormat::Csv(table) = self { table.admit(records) } else { Ok(false) }
     }
 
     /// Appends an admitted record to the content of a file. `is_first` says that the file is empty so far.
-    #[doc(hidden)]
     #[inline]
     pub fn append(&mut self, record: RecordView<'_>, is_first: bool, out: &mut Vec<u8>) -> Result<()> {
         let value = record.value().unwrap_or_default();

@@ -135,16 +135,19 @@ impl<E: Send + 'static> FileSink<E> {
         }
     }
 
-    /// Creates a sink that writes to [`SinkStart::directory`], for connectors that move finished batches to another store.
-    #[doc(hidden)]
-    pub fn staging(directory: &Path, encoder: E, format: FileFormat) -> Self {
-        FileSink { is_staging: true, ..FileSink::new(directory, format, encoder) }
-    }
-
     /// Approximate maximum size of a part file in bytes. A batch with more output has several. Default: 128 MiB.
     pub fn part_limit_bytes(mut self, bytes: u64) -> Self {
         self.part_limit_bytes = bytes;
         self
+    }
+}
+
+/// Methods of `FileSink` for extensions.
+#[easy_ext::ext(FileSinkStaging)]
+impl<E: Send + 'static> FileSink<E> {
+    /// Creates a sink that writes to [`SinkStart::directory`], for connectors that move finished batches to another store.
+    pub fn staging(directory: &Path, encoder: E, format: FileFormat) -> Self {
+        FileSink { is_staging: true, ..FileSink::new(directory, format, encoder) }
     }
 }
 

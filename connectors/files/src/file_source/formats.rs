@@ -34,8 +34,12 @@ impl FileSource<String> {
     pub fn csv_with<T: DeserializeOwned + Send + 'static>(self, csv: Csv) -> FileSource<T> {
         self.csv_rows(csv, Typed(PhantomData))
     }
+}
 
-    #[doc(hidden)]
+/// Methods of `FileSource` for extensions.
+#[easy_ext::ext(FileSourceRows)]
+impl FileSource<String> {
+    /// Reads CSV, and gives each row to a decoder.
     pub fn csv_rows<D: DecodeRow>(mut self, csv: Csv, decoder: D) -> FileSource<D::Item> {
         let rows = self.format.expect_csv(csv, decoder);
         self.decode_pieces(Arc::new(rows))

@@ -8,9 +8,10 @@ use millpond_connector::source::{MalformedRecord, SourceOutput, SourcePartition}
 
 pub(super) type Marker<T> = fn(MalformedRecord) -> T;
 
+/// Methods of `FileSource` for extensions.
+#[easy_ext::ext(FileSourceMarked)]
 impl<T> FileSource<T> {
     /// Yields `marker`'s result for each malformed record, including faults of whole files. Call it after choosing the decoder.
-    #[doc(hidden)]
     pub fn mark_malformed(self, marker: fn(MalformedRecord) -> T) -> Self {
         FileSource { marker: Some(marker), ..self }
     }

@@ -16,13 +16,13 @@ mod baseline;
 mod cut;
 mod entry;
 mod finished;
-mod formats;
+pub(crate) mod formats;
 mod inherit;
 mod ledger;
 mod legacy;
 mod looks;
 mod mark;
-mod marked;
+pub(crate) mod marked;
 mod partition;
 mod place;
 mod plan;
@@ -299,15 +299,18 @@ impl<T: Send + 'static> FileSource<T> {
 }
 
 impl<T> FileSource<T> {
+    fn running(&mut self) -> Result<&mut Running> {
+        self.running.as_mut().ok_or_else(|| Error::new(ErrorKind::Stopped, "a file source was used before its start"))
+    }
+}
+
+/// Methods of `FileSource` for extensions.
+#[easy_ext::ext(FileSourceBytes)]
+impl<T> FileSource<T> {
     /// Says that the decoder hands out the bytes of each line, so they are no text unless an encoding is set.
-    #[doc(hidden)]
     pub fn of_bytes(mut self) -> Self {
         self.settings.has_bytes = true;
         self
-    }
-
-    fn running(&mut self) -> Result<&mut Running> {
-        self.running.as_mut().ok_or_else(|| Error::new(ErrorKind::Stopped, "a file source was used before its start"))
     }
 }
 

@@ -58,9 +58,12 @@ impl<D: Decode> KafkaSource<D> {
         let decoder = WithKey(Arc::clone(&self.decoder));
         self.with_decoder(decoder).keyed_by_decoder()
     }
+}
 
+/// Methods of `KafkaSource` for extensions.
+#[easy_ext::ext(KafkaSourceKeyed)]
+impl<D: Decode> KafkaSource<D> {
     /// Like [`co_partitioned`](Self::co_partitioned), for a decoder that returns the pairs itself.
-    #[doc(hidden)]
     pub fn keyed_by_decoder(mut self) -> Self {
         self.options.is_co_partitioned = true;
         self

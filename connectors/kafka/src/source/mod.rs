@@ -10,7 +10,7 @@ mod driven;
 mod fetcher;
 mod given;
 pub(crate) mod groups;
-mod keyed;
+pub(crate) mod keyed;
 mod metrics;
 mod needs;
 mod options;

@@ -1,7 +1,7 @@
 //! [`ObjectSink`]: writes objects of a sensible size, exactly once.
 
 #[cfg(feature = "parquet")]
-mod parquet;
+pub(crate) mod parquet;
 
 use std::fmt;
 use std::path::Path;
@@ -23,6 +23,7 @@ use crate::format::{Format, Stage};
 use crate::outbox::Outbox;
 use crate::requests::LIMIT;
 use crate::shipper::{Schedule, Shipper, check_age};
+use millpond_files::extend::FileSinkStaging;
 
 /// Says which pipeline writes below the prefix. Spark and Hive ignore names that begin with `_`, Millpond those that begin with a
 /// dot.

@@ -73,15 +73,18 @@ impl<T: DeserializeOwned> ObjectSink<Parquet<T>> {
         self.described()
     }
 
-    /// Says that the numbers of a field are the members of an enum. A column of text gets their names.
-    #[doc(hidden)]
-    pub fn enum_members(mut self, name: String, members: Vec<(i64, String)>) -> Self {
-        self.encoder.members.insert(name, crate::shape::Chosen::Members(members));
-        self.described()
-    }
-
     fn described(mut self) -> Self {
         self.format = Format::Parquet(self.encoder.describe().map_err(Arc::new), Arc::default());
         self
+    }
+}
+
+/// Methods of `ObjectSink` for extensions.
+#[easy_ext::ext(ObjectSinkEnums)]
+impl<T: DeserializeOwned> ObjectSink<Parquet<T>> {
+    /// Says that the numbers of a field are the members of an enum. A column of text gets their names.
+    pub fn enum_members(mut self, name: String, members: Vec<(i64, String)>) -> Self {
+        self.encoder.members.insert(name, crate::shape::Chosen::Members(members));
+        self.described()
     }
 }

@@ -82,13 +82,6 @@ impl<T, F> TableSink<T, F> {
         self
     }
 
-    /// Says that the numbers of a field are the members of an enum. A column of text gets their names.
-    #[doc(hidden)]
-    pub fn enum_members(mut self, name: String, members: Vec<(i64, String)>) -> Self {
-        self.encoder.members.insert(name, Chosen::Members(members));
-        self
-    }
-
     /// Partitions a new table by these columns: text, whole numbers, bools, dates or timestamps. An existing table must have the same
     /// ones. Default: those of the existing table, or none.
     ///
@@ -150,6 +143,16 @@ impl<T, F> TableSink<T, F> {
                 .object_interval(self.commit_interval),
             self.encoder,
         )
+    }
+}
+
+/// Methods of `TableSink` for extensions.
+#[easy_ext::ext(TableSinkEnums)]
+impl<T, F> TableSink<T, F> {
+    /// Says that the numbers of a field are the members of an enum. A column of text gets their names.
+    pub fn enum_members(mut self, name: String, members: Vec<(i64, String)>) -> Self {
+        self.encoder.members.insert(name, Chosen::Members(members));
+        self
     }
 }
 

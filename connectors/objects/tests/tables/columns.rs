@@ -10,6 +10,7 @@ use serde_json::{Value, json};
 use uuid::Uuid;
 
 use crate::support::{Machine, NEVER, Order, Table, assert_says, order, sink};
+use millpond::extend::TableSinkEnums;
 
 #[derive(Clone, Default, Serialize, Deserialize)]
 struct Rich {

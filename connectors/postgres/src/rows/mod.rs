@@ -50,7 +50,6 @@ impl<T: Serialize> Encode<T, ValueOnly> for Rows {
 
 impl Rows {
     /// With `is_json`, each value is written as a `serde_json::Value` is. It is for Python, which has no such type.
-    #[doc(hidden)]
     pub fn encode_with<T: Serialize>(record: &T, is_json: bool, out: &mut Records) -> Result<()> {
         let mut row = Row::reused(is_json);
         put(&mut row, None, record)

@@ -39,7 +39,6 @@ impl AnyChange {
     }
 
     /// Returns the change with unconverted values, for bindings. A row with an omitted value is a partial one.
-    #[doc(hidden)]
     pub fn raw(&self) -> Result<Change<Columns>> {
         let unreadable = |error| Error::new(ErrorKind::Program, format!("a change of table {}: {error}", self.table()));
         change::decode_raw(&self.0.key, &self.0.value).map_err(unreadable)

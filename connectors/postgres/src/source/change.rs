@@ -41,7 +41,6 @@ pub struct Change<R> {
 
 impl<R> Change<R> {
     /// Returns the generation of its [`TableEdit`], for bindings.
-    #[doc(hidden)]
     pub fn generation(&self) -> u64 {
         self.generation
     }
@@ -87,7 +86,6 @@ type ColumnText<'a> = (&'a str, u32, Option<Option<&'a str>>);
 
 impl Columns {
     /// Returns all columns as Postgres has written them, for bindings.
-    #[doc(hidden)]
     pub fn texts(&self) -> Result<Vec<ColumnText<'_>>> {
         let text = |value| match value {
             Value::Omitted => None,

@@ -3,7 +3,6 @@
 const SECOND_NS: i128 = 1_000_000_000;
 
 /// Returns seconds, rounded down, and nanoseconds. A day has 24 hours. Returns `None` for months and years.
-#[doc(hidden)]
 pub fn seconds_and_nanos(text: &str) -> Option<[i64; 2]> {
     let text = text.strip_prefix('P')?;
     let (mut date, mut time) = text.split_once('T').unwrap_or((text, ""));

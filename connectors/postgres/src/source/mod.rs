@@ -40,6 +40,7 @@ pub use self::any_change::AnyChange;
 pub use self::change::{Change, ChangeKind, Columns};
 use self::position::Position;
 use crate::options::Options;
+use millpond_connector::extend::ReceiverSourceHints;
 
 /// Maximum time that a stop waits for the connections to close. A thread that is still blocked exits later.
 const CLOSE_LIMIT: Duration = Duration::from_secs(2);
@@ -181,13 +182,6 @@ impl PostgresSource {
         self
     }
 
-    /// Gives the values of a domain its base type. It is for the Python package, whose rows need not have types.
-    #[doc(hidden)]
-    pub fn resolve_domains(mut self) -> Self {
-        self.resolves_domains = true;
-        self
-    }
-
     /// Maximum number of rows that one query of the copy reads. A range also ends at 2 MiB. Default: 10,000, minimum: 1.
     pub fn copy_range_rows(mut self, rows: u32) -> Self {
         self.range_rows = rows.max(1) as usize;
@@ -270,6 +264,16 @@ impl PostgresSource {
             Some(name) => format!("skip_columns names {name}: write TABLE.COLUMN, with one of {}", self.options.table),
             None => return Ok(()),
         }))
+    }
+}
+
+/// Methods of `PostgresSource` for extensions.
+#[easy_ext::ext(PostgresSourceTypes)]
+impl PostgresSource {
+    /// Gives the values of a domain its base type. It is for the Python package, whose rows need not have types.
+    pub fn resolve_domains(mut self) -> Self {
+        self.resolves_domains = true;
+        self
     }
 }
 

@@ -172,7 +172,6 @@ impl<'a> Field<'a> {
 }
 
 /// Divides an array or a multirange into its elements.
-#[doc(hidden)]
 pub fn elements_of(type_id: u32, text: &str) -> Option<Vec<Option<String>>> {
     let ranges = Field { name: "", type_id, value: Value::Text(text) }.ranges();
     ranges.or_else(|| elements(text, if type_id == Type::BOX_ARRAY.oid() { ';' } else { ',' }))

@@ -21,6 +21,7 @@ use self::protocol::{Input, framed, read_message};
 use self::tls::Encryption;
 use self::transport::{Transport, Waiting};
 use crate::policy::{self, Handle};
+use millpond_connector::extend::ReceiverSourceHints;
 
 /// How often an idle connection looks whether it should stop.
 const LOOK: Duration = Duration::from_millis(100);

@@ -13,6 +13,7 @@ use millpond_connector::source::{Receiver, ReceiverHandle, ReceiverSource};
 
 use self::connection::Client;
 use crate::policy;
+use millpond_connector::extend::ReceiverSourceHints;
 
 /// Receives the events of an HTTP stream: server-sent events, or JSON lines.
 ///

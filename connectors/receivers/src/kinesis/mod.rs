@@ -22,6 +22,7 @@ use self::answers::parse_arn;
 use self::api::Api;
 use self::position::Origin;
 use crate::policy::{self, RECORD_LIMIT_BYTES};
+use millpond_connector::extend::ReceiverSourceHints;
 
 /// A record of this size fits into a group of the log, with its key.
 const LARGEST_RECORD_BYTES: usize = 8_000_000;

@@ -12,6 +12,7 @@ use millpond_connector::source::{Receiver, ReceiverHandle, ReceiverSource};
 use millpond_connector::{Error, Result};
 
 use crate::policy::{self, Access};
+use millpond_connector::extend::ReceiverSourceHints;
 
 /// Receives the messages of topics from an MQTT broker, with quality of service 1.
 ///

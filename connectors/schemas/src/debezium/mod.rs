@@ -66,7 +66,6 @@ impl<K, R> Debezium<K, R> {
     }
 
     /// `key_of` gets the record of the key, and then its only column or a list of them.
-    #[doc(hidden)]
     pub fn read(
         &self,
         record: &RecordRef<'_>,
@@ -146,7 +145,6 @@ fn omitted_field<R: DeserializeOwned>(row: &Value<'_>) -> Option<String> {
 }
 
 /// Returns whether a column has the placeholder, in the form for its type.
-#[doc(hidden)]
 pub fn is_unavailable(column: &Value<'_>) -> bool {
     match column.plain() {
         Value::List(parts) if parts.len() == 1 => {
@@ -160,7 +158,7 @@ pub fn is_unavailable(column: &Value<'_>) -> bool {
     }
 }
 
-#[doc(hidden)]
+/// The reason for refusing a record whose large value is unknown.
 pub const LACKS_EARLIER_ROW: &str = "Debezium has left out a large value of a row, and the topic has no earlier version with that key. \
     Leave the column out of the type of the rows; or give the table REPLICA IDENTITY FULL, and copy it to a new topic";
 

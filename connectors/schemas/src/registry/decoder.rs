@@ -24,8 +24,9 @@ pub struct SchemaDecoder<T> {
     item: PhantomData<fn() -> T>,
 }
 
-#[doc(hidden)]
+/// A decoded record.
 pub enum Decoded<'a> {
+    /// A value of Avro or Protobuf.
     Value(Value<'a>),
     /// With its schema, or null.
     Json(&'a [u8], &'a serde_json::Value),
@@ -88,12 +89,12 @@ impl<T> SchemaDecoder<T> {
         Ok(SchemaDecoder { reader: Some(Parsed::of(&schema)?), ..self })
     }
 
-    #[doc(hidden)]
+    /// Returns whether the record begins with the id of a schema.
     pub fn has_id(&self, record: &RecordRef<'_>) -> bool {
         parts(record).is_some()
     }
 
-    #[doc(hidden)]
+    /// Decodes a record, and passes it to `then`.
     #[inline]
     pub fn read<R>(
         &self,

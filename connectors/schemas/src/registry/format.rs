@@ -85,14 +85,13 @@ impl SchemaFormat {
         SchemaFormat { may_register: false, ..self }
     }
 
-    #[doc(hidden)]
+    /// Returns whether the schema is a JSON Schema.
     pub fn takes_json(&self) -> bool {
         self.schema.kind == schema::JSON
     }
 
     /// Returns the bytes of a value, which are JSON already if the format takes that. The id is left out: it may change while the value
     /// stays the same, and a replay does not know it.
-    #[doc(hidden)]
     pub fn write_value(&self, value: &Value<'_>) -> Result<Vec<u8>> {
         let mut out = vec![0; PREFIX_BYTES];
         self.writer.append(value, &mut out).map(|()| out).map_err(does_not_fit)

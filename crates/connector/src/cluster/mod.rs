@@ -242,7 +242,6 @@ impl ClusterStorage {
     }
 
     /// Returns the storage of one task.
-    #[doc(hidden)]
     pub fn of_task(&self, application: &str, number: u32) -> TaskStorage {
         let task = Task { application: application.to_owned(), number, count: self.count };
         TaskStorage { log: self.tasks.log(&task), checkpoints: self.checkpoints.clone(), task }
@@ -260,9 +259,9 @@ impl std::fmt::Debug for ClusterStorage {
 }
 
 /// Where a task keeps what outlives its machine.
-#[doc(hidden)]
 #[derive(Clone)]
 pub struct TaskStorage {
+    /// The task that this storage belongs to.
     pub task: Task,
     /// The plans of the batches.
     pub log: Arc<dyn TaskLog>,

@@ -164,12 +164,11 @@ impl Budget {
     }
 
     /// Returns how many records the pipeline manages in a batch, if that is what limits plans, and not a rate.
-    #[doc(hidden)]
     pub fn pace(&self) -> Option<u64> {
         Some(self.pace.load(Ordering::Relaxed)).filter(|records| *records > 0)
     }
 
-    #[doc(hidden)]
+    /// Sets what [`pace`](Self::pace) returns. With 0, there is none.
     pub fn set_pace(&self, records: u64) {
         self.pace.store(records, Ordering::Relaxed);
     }
@@ -236,8 +235,8 @@ impl Unplanned {
 }
 
 /// When blocks arrive, on the scale of batch times. The engine provides this if results depend on it.
-#[doc(hidden)]
 pub trait Arrivals: Send + Sync {
+    /// Returns the time of a block that arrives now.
     fn now(&self) -> BatchTime;
 
     /// Returns what to log before the next block, if its plan may be late.
@@ -264,7 +263,7 @@ pub struct BlockLog {
     former_names: Vec<String>,
     budget: Arc<Budget>,
     unplanned: Arc<Unplanned>,
-    #[doc(hidden)]
+    /// Tells in which batch a block arrives, if results depend on that.
     pub arrivals: Option<Arc<dyn Arrivals>>,
 }
 

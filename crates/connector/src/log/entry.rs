@@ -58,7 +58,6 @@ pub struct BatchPlan {
     /// The hash of this plan and all plans before it.
     pub chain: u64,
     /// Set by the decoder if an earlier release has made the plan.
-    #[doc(hidden)]
     pub earlier: Option<Box<EarlierPlan>>,
 }
 

@@ -262,7 +262,6 @@ impl<T> Push<T> {
     }
 
     /// Leaves the task asleep when the push succeeds, because it waits for something later.
-    #[doc(hidden)]
     pub fn quietly(mut self) -> Self {
         self.is_quiet = true;
         self

@@ -218,7 +218,6 @@ impl<T> ReceiverHandle<T> {
     }
 
     /// Runs `receive` on a new thread, for connectors. If it fails, or if there is no thread, the receiver is restarted.
-    #[doc(hidden)]
     pub fn spawn<E: fmt::Display>(
         &self,
         name: &str,
@@ -261,13 +260,11 @@ impl<T> ReceiverHandle<T> {
     }
 
     /// Says that the other system keeps new records for this receiver from now on. For connectors.
-    #[doc(hidden)]
     pub fn report_subscribed(&self) {
         self.lifecycle.subscribed();
     }
 
     /// Returns the counters of the source.
-    #[doc(hidden)]
     pub fn incidents(&self) -> &Incidents {
         &self.outside.incidents
     }

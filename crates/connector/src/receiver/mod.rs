@@ -131,7 +131,6 @@ pub trait Receiver: Send + 'static {
     }
 
     /// Says how the pipeline uses its records. Called before the first start.
-    #[doc(hidden)]
     fn expect_use(&mut self, _: crate::source::Use<'_>) {}
 }
 
@@ -270,32 +269,6 @@ impl<R: Receiver, T> ReceiverSource<R, T> {
         }
     }
 
-    /// Changes the name of the kind of source, for connectors. Only valid before the start.
-    #[doc(hidden)]
-    pub fn of_kind(mut self, kind: &'static str) -> Self {
-        self.kind = kind;
-        self
-    }
-
-    /// Keeps transactions of several groups in one batch, for connectors. A group whose position `is_unfinished` waits in the log
-    /// until one follows whose position is not. Has no effect with [`through`](Self::through).
-    #[doc(hidden)]
-    pub fn whole_transactions(self, is_unfinished: fn(&[u8]) -> bool) -> Self {
-        self.limit(|limits| limits.is_unfinished = Some(is_unfinished))
-    }
-
-    /// Makes joins wait until the receiver sets `flag`, and batches have what it has stored by then. For connectors.
-    #[doc(hidden)]
-    pub fn loaded_when(self, flag: Arc<AtomicBool>) -> Self {
-        self.limit(|limits| limits.is_loaded = Some(flag))
-    }
-
-    /// Makes a start wait until the receiver calls `report_subscribed` or fails, or for `limit`. For connectors.
-    #[doc(hidden)]
-    pub fn awaits_subscription(self, limit: Duration) -> Self {
-        self.limit(|limits| limits.subscription_wait = limit)
-    }
-
     /// Changes the receiver. Only valid before the start.
     pub(super) fn change_receiver(mut self, change: impl FnOnce(&mut R)) -> Self {
         if let Some(receiver) = &mut self.receiver {
@@ -422,6 +395,32 @@ impl<R: Receiver, T> ReceiverSource<R, T> {
         change(&mut self.limits);
         self.intake = Intake::new(self.limits.clone(), self.encoder.layout(), Producers::One);
         self
+    }
+}
+
+/// Methods of `ReceiverSource` for extensions.
+#[easy_ext::ext(ReceiverSourceHints)]
+impl<R: Receiver, T> ReceiverSource<R, T> {
+    /// Changes the name of the kind of source, for connectors. Only valid before the start.
+    pub fn of_kind(mut self, kind: &'static str) -> Self {
+        self.kind = kind;
+        self
+    }
+
+    /// Keeps transactions of several groups in one batch, for connectors. A group whose position `is_unfinished` waits in the log
+    /// until one follows whose position is not. Has no effect with [`through`](Self::through).
+    pub fn whole_transactions(self, is_unfinished: fn(&[u8]) -> bool) -> Self {
+        self.limit(|limits| limits.is_unfinished = Some(is_unfinished))
+    }
+
+    /// Makes joins wait until the receiver sets `flag`, and batches have what it has stored by then. For connectors.
+    pub fn loaded_when(self, flag: Arc<AtomicBool>) -> Self {
+        self.limit(|limits| limits.is_loaded = Some(flag))
+    }
+
+    /// Makes a start wait until the receiver calls `report_subscribed` or fails, or for `limit`. For connectors.
+    pub fn awaits_subscription(self, limit: Duration) -> Self {
+        self.limit(|limits| limits.subscription_wait = limit)
     }
 }
 

@@ -25,13 +25,11 @@ pub trait Format<T>: Send + Sync + 'static {
     fn write(&self, value: &T) -> Result<Option<Vec<u8>>>;
 
     /// Returns whether the bytes of a value are new ones, which no header of its input describes.
-    #[doc(hidden)]
     fn encodes(&self, _value: &T) -> bool {
         false
     }
 
     /// Fills in what only a server knows, such as the id of a schema. A replay of committed output does not call it.
-    #[doc(hidden)]
     fn complete(&self, topic: &str, is_key: bool, written: &mut [u8]) -> Result<()> {
         let _ = (topic, is_key, written);
         Ok(())
@@ -73,7 +71,7 @@ pub(super) fn is_none<T>(json: &[u8]) -> bool {
     json == b"null" && is_option::<T>()
 }
 
-#[doc(hidden)]
+/// Returns whether `T` is an `Option`.
 pub fn is_option<T>() -> bool {
     type_name::<T>().starts_with("core::option::Option<")
 }

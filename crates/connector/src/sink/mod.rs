@@ -125,7 +125,6 @@ pub trait Sink: Send + 'static {
     }
 
     /// Returns whether a commit would publish some of these positions, which then count as output.
-    #[doc(hidden)]
     fn would_publish(&self, _: &[SourcePositions]) -> bool {
         false
     }
@@ -205,12 +204,11 @@ pub struct SinkStart {
 
 impl SinkStart {
     /// Returns whether the program has called `accept_changed_program`.
-    #[doc(hidden)]
     pub fn accepts_change(&self) -> bool {
         self.shared.get::<AcceptsChange>().0.get().is_some()
     }
 
-    #[doc(hidden)]
+    /// Returns what the directory keeps from the release that has made it.
     pub fn inherited(&self) -> Arc<crate::Inherited> {
         self.shared.get()
     }
@@ -279,12 +277,10 @@ impl Shared {
 }
 
 /// In [`Shared`]: the program has called `accept_changed_program`.
-#[doc(hidden)]
 #[derive(Debug, Default)]
 pub struct AcceptsChange(pub std::sync::OnceLock<()>);
 
 /// In [`Shared`]: the context stops, so a sink should not wait for its server any longer.
-#[doc(hidden)]
 #[derive(Debug, Default)]
 pub struct GivenUp(pub std::sync::OnceLock<()>);
 
@@ -310,7 +306,6 @@ pub trait IntoSink {
     fn into_sink(self) -> (Box<dyn Sink>, bool);
 
     /// Returns [`SinkCapabilities::has_tombstones`].
-    #[doc(hidden)]
     fn takes_tombstones(&self) -> bool {
         false
     }

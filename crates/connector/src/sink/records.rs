@@ -37,10 +37,8 @@ pub struct Records {
     /// No sink gets them.
     is_dropped: bool,
     /// The record that is being encoded removes its key from a table.
-    #[doc(hidden)]
     pub is_removal: bool,
     /// The values before encoding, recorded only in tests.
-    #[doc(hidden)]
     pub values: Vec<serde_json::Value>,
 }
 
@@ -108,13 +106,6 @@ impl<'a> RecordView<'a> {
         self.records.routes.get(self.entry.number as usize)?.1
     }
 
-    /// Returns what [`Records::push_noted`] has added; empty for other records.
-    #[doc(hidden)]
-    pub fn note(&self) -> &'a [u8] {
-        let ((notes, ends), number) = (&self.records.notes, self.entry.number as usize);
-        ends.get(number).map_or(&[], |end| &notes[ends[..number].last().copied().unwrap_or(0)..*end])
-    }
-
     /// Returns the headers in order.
     pub fn headers(&self) -> impl ExactSizeIterator<Item = (&'a str, Option<&'a [u8]>)> + use<'a> {
         let (from, to) = self.entry.headers;
@@ -123,6 +114,12 @@ impl<'a> RecordView<'a> {
             let name = header.name.of(&records.arena).unwrap_or_default();
             (std::str::from_utf8(name).unwrap_or_default(), header.value.of(&records.arena))
         })
+    }
+
+    /// Returns what [`Records::push_noted`] has added; empty for other records.
+    pub fn note(&self) -> &'a [u8] {
+        let ((notes, ends), number) = (&self.records.notes, self.entry.number as usize);
+        ends.get(number).map_or(&[], |end| &notes[ends[..number].last().copied().unwrap_or(0)..*end])
     }
 }
 
@@ -138,13 +135,11 @@ impl Records {
     }
 
     /// Creates the buffer of a task. Its output is not written if the sink has committed it, or in a test.
-    #[doc(hidden)]
     pub fn for_sink(has_tombstones: bool, is_written: bool) -> Self {
         Records { has_tombstones, is_dropped: !is_written, ..Records::default() }
     }
 
     /// Passes the key of the last record with `true`, and its value, unless they will not be written.
-    #[doc(hidden)]
     pub fn complete_last(&mut self, complete: impl Fn(bool, &mut [u8]) -> Result<()>) -> Result<()> {
         let last = self.entries.last().filter(|_| !self.is_dropped);
         let parts = last.into_iter().flat_map(|last| [(true, last.key), (false, last.value)]);
@@ -153,7 +148,6 @@ impl Records {
     }
 
     /// Passes the records of each topic to a sink, in their order. `bytes` stays that of all records.
-    #[doc(hidden)]
     pub fn for_each_topic(mut self, default: &str, mut write: impl FnMut(&str, &Records) -> Result<()>) -> Result<()> {
         if self.routes.is_empty() {
             return write(default, &self);
@@ -183,7 +177,6 @@ impl Records {
     }
 
     /// Replaces those bytes, so that the engine can keep them on disk for a while.
-    #[doc(hidden)]
     pub fn swap_bytes(&mut self, bytes: Vec<u8>) -> Vec<u8> {
         std::mem::replace(&mut self.arena, bytes)
     }
@@ -194,7 +187,6 @@ impl Records {
     }
 
     /// Keeps the records for which `keeps` returns true. It is called once for each, in order.
-    #[doc(hidden)]
     pub fn retain(&mut self, mut keeps: impl FnMut() -> bool) {
         self.entries.retain(|_| keeps());
     }
@@ -212,7 +204,6 @@ impl Records {
     }
 
     /// Appends a record with a note from an encoder to its sink. The note is no output.
-    #[doc(hidden)]
     pub fn push_noted(&mut self, key: Option<&[u8]>, value: &[u8], note: &[&[u8]]) {
         self.note_next(note);
         self.push(key, Some(value));
@@ -227,7 +218,6 @@ impl Records {
     }
 
     /// Sets the timestamp of the next records that set none.
-    #[doc(hidden)]
     pub fn stamp(&mut self, time_ms: Option<u64>) {
         self.stamp_ms = time_ms;
     }

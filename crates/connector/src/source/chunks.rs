@@ -90,7 +90,6 @@ impl<'a, T> Chunks<'a, T> {
     }
 
     /// Returns how the batch differs from those of this release, for records that you decode yourself.
-    #[doc(hidden)]
     pub fn legacy(&self) -> &Arc<Legacy> {
         &self.legacy
     }
@@ -155,7 +154,6 @@ impl<'a, T> Chunks<'a, T> {
     }
 
     /// Returns whether the next record belongs to the batch. Call it before you decode a record yourself, so that it can be skipped.
-    #[doc(hidden)]
     #[inline]
     pub fn admits(&mut self, record: impl Fn() -> MalformedRecord) -> bool {
         if !self.is_screened {
@@ -167,7 +165,6 @@ impl<'a, T> Chunks<'a, T> {
     }
 
     /// Handles the error of a decoder.
-    #[doc(hidden)]
     #[cold]
     pub fn failed(&mut self, reason: BoxError, record: impl FnOnce(&BoxError) -> MalformedRecord) -> Result<()> {
         if reason.is::<super::WrongSetting>() {

@@ -47,20 +47,17 @@ pub trait Decode: Send + Sync + 'static {
     fn decode(&self, record: &RecordRef<'_>) -> Result<Self::Item, BoxError>;
 
     /// Returns the value for a dead letter, if the stored bytes would mean nothing to its reader.
-    #[doc(hidden)]
     fn readable(&self, _record: &RecordRef<'_>) -> Option<Vec<u8>> {
         None
     }
 
     /// Returns the servers that the decoder needs answers from.
-    #[doc(hidden)]
     fn lookups(&self) -> Lookups {
         Lookups::default()
     }
 }
 
 /// An error of a decoder that concerns a whole column or setting. It stops the pipeline, even one that skips malformed records.
-#[doc(hidden)]
 #[derive(Debug)]
 pub struct WrongSetting(pub String);
 

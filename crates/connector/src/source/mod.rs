@@ -14,19 +14,18 @@ mod chunks;
 mod decode;
 mod events;
 mod inherit;
-#[doc(hidden)]
+#[expect(missing_docs, reason = "only Millpond's own crates use it")]
 pub mod lookup;
 mod output;
 mod pacing;
-#[doc(hidden)]
+#[expect(missing_docs, reason = "only Millpond's own crates use it")]
 pub mod parsed_later;
-#[doc(hidden)]
+#[expect(missing_docs, reason = "only Millpond's own crates use it")]
 pub mod partitioned;
 mod planned;
 mod record;
 mod relay;
 mod seek;
-#[doc(hidden)]
 pub mod server_waits;
 mod status;
 mod table;
@@ -43,7 +42,6 @@ pub use chunks::{Chunks, OnMalformed, without_record};
 pub use decode::{Decode, DecodeWith, Json, Raw, Utf8, WrongSetting};
 pub use events::{SourceEvent, SourceEvents};
 pub use inherit::FormerPositions;
-#[doc(hidden)]
 pub use inherit::by_partition;
 pub use output::{FedRecord, MalformedRecord, RecordId, SourceOutput};
 pub use pacing::{Backlog, NextTime, Pacing, Prefetch, Use};

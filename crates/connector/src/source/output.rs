@@ -27,25 +27,21 @@ pub trait SourceOutput<T> {
     fn skipped(&mut self, count: u64, first: &str);
 
     /// Returns how the batch differs from those of this release. An output that wraps another must ask that one.
-    #[doc(hidden)]
     fn legacy(&self) -> Arc<Legacy> {
         Legacy::none().clone()
     }
 
     /// Returns whether a function or a sink would see Debezium's placeholders, because no table replaces them first.
-    #[doc(hidden)]
     fn refuses_placeholders(&self) -> bool {
         false
     }
 
     /// Whether [`admits`](Self::admits) should be asked about each record, and records should come one at a time.
-    #[doc(hidden)]
     fn screens(&self) -> bool {
         false
     }
 
     /// Returns whether to decode the next record. The function describes it, without a reason.
-    #[doc(hidden)]
     fn admits(&mut self, _record: &dyn Fn() -> MalformedRecord) -> bool {
         true
     }

@@ -121,12 +121,11 @@ impl<'a> RecordRef<'a> {
     }
 
     /// Returns the record with the answers of its plan, which must be sorted.
-    #[doc(hidden)]
     pub fn with_answers(self, answers: &'a [Answered]) -> Self {
         RecordRef { answers, ..self }
     }
 
-    #[doc(hidden)]
+    /// Has the record decoded as the release that has planned it would.
     pub fn with_legacy(self, legacy: &'a Legacy) -> Self {
         RecordRef { legacy: Some(legacy), ..self }
     }
@@ -136,18 +135,16 @@ impl<'a> RecordRef<'a> {
     }
 
     /// See [`SourceOutput::refuses_placeholders`](super::SourceOutput::refuses_placeholders).
-    #[doc(hidden)]
     pub fn refuses_placeholders(&self) -> bool {
         self.refuses_placeholders && !self.legacy().is_committed
     }
 
     /// Returns how the batch of the record differs from those of this release.
-    #[doc(hidden)]
     pub fn legacy(&self) -> &'a Legacy {
         self.legacy.unwrap_or_else(|| Legacy::none())
     }
 
-    #[doc(hidden)]
+    /// Returns what a look-up has answered to this question.
     #[inline]
     pub fn answer(&self, question: &[u8]) -> Option<&'a Answer> {
         let find = |topic: &[u8]| {
@@ -160,29 +157,27 @@ impl<'a> RecordRef<'a> {
         Some(&self.answers[at].answer)
     }
 
-    #[doc(hidden)]
+    /// Returns the record with another value.
     pub fn with_value(&self, value: &'a [u8]) -> Self {
         RecordRef { value: Some(value), ..*self }
     }
 
     /// Returns the record for the decoder of its key.
-    #[doc(hidden)]
     pub fn key_as_value(&self) -> Self {
         RecordRef { value: self.key, is_key: true, ..*self }
     }
 
-    #[doc(hidden)]
+    /// Returns whether the value is in fact the key of the record.
     pub fn is_key(&self) -> bool {
         self.is_key
     }
 
-    #[doc(hidden)]
+    /// Returns whether a test has fed the record.
     pub fn is_fed(&self) -> bool {
         self.topic == FED
     }
 
     /// Returns the reason why the record is malformed, with advice for a tombstone or the id of a schema.
-    #[doc(hidden)]
     pub fn explain(&self, reason: impl std::fmt::Display) -> String {
         let reason = reason.to_string();
         let is_tombstone = self.key.is_some() && self.value.is_none() && reason.ends_with("has no value");
@@ -190,7 +185,6 @@ impl<'a> RecordRef<'a> {
     }
 
     /// Returns the key of a co-partitioned topic.
-    #[doc(hidden)]
     pub fn key_text(&self) -> Result<&'a str, BoxError> {
         Ok(std::str::from_utf8(self.key.ok_or("it has no key")?)
             .map_err(|error| format!("its key is not UTF-8: {error}"))?)
@@ -249,7 +243,6 @@ impl<'a> RecordRef<'a> {
     }
 
     /// Like [`text`](Self::text), but takes the id of a schema too, for a record that is known to be malformed.
-    #[doc(hidden)]
     #[inline]
     pub fn utf8(&self) -> Result<&'a str, BoxError> {
         let value = self.value.ok_or("it has no value")?;

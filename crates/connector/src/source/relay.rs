@@ -37,7 +37,6 @@ pub trait Relay: Send + Sync + 'static {
     }
 
     /// Returns the name of another relay, if a source with these positions has read that one last.
-    #[doc(hidden)]
     fn former(&self, _positions: &[PartitionPosition]) -> Option<String> {
         None
     }

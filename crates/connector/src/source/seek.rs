@@ -14,7 +14,7 @@ pub enum SeekTo {
 }
 
 impl SeekTo {
-    #[doc(hidden)]
+    /// Returns the offset or the time as a signed number.
     pub fn number(self) -> Result<i64> {
         let (SeekTo::Offset(number) | SeekTo::TimeMs(number)) = self;
         number.try_into().map_err(|_| Error::configuration(format!("{self} is beyond 2^63")))

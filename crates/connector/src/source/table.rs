@@ -112,7 +112,6 @@ pub trait KeyedChange: Send + 'static {
     /// Whether the changes of a key can be in several [partitions](Stamp::partition).
     const HAS_PARTITIONS: bool = false;
     /// Whether its patches replace Debezium's placeholders.
-    #[doc(hidden)]
     const HAS_PLACEHOLDERS: bool = false;
 
     /// Returns when the change was made. Default: that is unknown.

@@ -1,8 +1,6 @@
 //! The life of a process of a cluster as futures.
 
-use std::time::Duration;
-
-use super::{ClusterContext, RunningCluster};
+use super::RunningCluster;
 use crate::threads::pending::Pending;
 
 impl RunningCluster {

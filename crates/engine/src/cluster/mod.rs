@@ -18,7 +18,7 @@ mod console;
 mod context;
 mod futures;
 mod listener;
-mod open;
+pub(crate) mod open;
 mod peers;
 mod placement;
 mod process;
@@ -31,7 +31,7 @@ mod saved;
 mod shuffles;
 mod slot;
 mod state;
-mod status;
+pub(crate) mod status;
 mod verdict;
 
 pub(crate) use context::ClusterContext;

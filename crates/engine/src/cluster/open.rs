@@ -5,7 +5,6 @@ use std::path::PathBuf;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use crate::graph::part_info::PartInfo;
 use super::context::ClusterContext;
 use super::listener::Shared;
 use super::peers::Port;
@@ -13,6 +12,7 @@ use super::placement::Policy;
 use super::shuffles;
 use crate::context::builder::Builder;
 use crate::context::{OpenContext, described};
+use crate::graph::part_info::PartInfo;
 use crate::protocol::role::RESTORING;
 use crate::protocol::settings::Settings;
 use crate::runtime::driver::resources::Resources;
@@ -91,9 +91,12 @@ impl Builder {
             console,
         }
     }
+}
 
+/// Methods of `Builder` for extensions.
+#[easy_ext::ext(OneTask)]
+impl Builder {
     /// Runs one task of a cluster at once, without asking the group. For tests.
-    #[doc(hidden)]
     pub fn one_task(mut self, storage: TaskStorage) -> Self {
         self.settings.application = storage.task.id();
         self.resources.storage = Some(storage);
@@ -168,7 +171,10 @@ impl Builder<InCluster> {
         self
     }
 
-    pub(crate) fn open_process(self, describe: impl Fn(&Graph<'_>) -> Result<()> + Send + Sync + 'static) -> Result<ClusterContext> {
+    pub(crate) fn open_process(
+        self,
+        describe: impl Fn(&Graph<'_>) -> Result<()> + Send + Sync + 'static,
+    ) -> Result<ClusterContext> {
         let Builder {
             settings,
             clock,
@@ -367,10 +373,7 @@ impl Tasks {
     }
 
     /// Opens a task. May have to fetch its state.
-    pub(super) fn open(
-        &self,
-        Joining { storage, settings, control, runtime }: Joining<'_>,
-    ) -> Result<OpenContext> {
+    pub(super) fn open(&self, Joining { storage, settings, control, runtime }: Joining<'_>) -> Result<OpenContext> {
         let builder = || Builder {
             settings: settings.clone(),
             resources: Resources { control: control.clone(), storage: Some(storage.clone()), ..self.resources.clone() },

@@ -11,7 +11,7 @@ use serde::{Deserialize, Serialize};
 
 use super::peers::{LIMIT_BYTES, Listener, Port, Server};
 use super::running::RunningCluster;
-use crate::context::live_state::{TaskState, TIMEOUT};
+use crate::context::live_state::{TIMEOUT, TaskState};
 use crate::context::running::RunningContext;
 use crate::inspect;
 use crate::operators::calls::Fetch;
@@ -82,26 +82,22 @@ fn answer(running: &RunningContext, question: &Question, limit: Duration) -> Res
             let ((known, mut answer), mut bytes) = (readable(operator)?, 0);
             let saved = inspect::read_state(&running.live.directory)?;
             answer.batch_ms = saved.batch().as_ms();
-            saved.scan_typed(
-                operator,
-                &*known.encoded,
-                &mut |key, value| {
-                    bytes += key.len() + value.len() + 20;
-                    answer.keys.push(key.into());
-                    answer.values.push(Some(value));
-                    let too_large = || {
-                        format!(
-                            "a task has more than {} MiB in `{operator}`. Set a limit, or mirror the state to a sink",
-                            LIMIT_BYTES >> 21
-                        )
-                    };
-                    if bytes <= LIMIT_BYTES / 2 {
-                        Ok((answer.keys.len() as u64) < *limit)
-                    } else {
-                        Err(Error::configuration(too_large()))
-                    }
-                },
-            )?;
+            saved.scan_typed(operator, &*known.encoded, &mut |key, value| {
+                bytes += key.len() + value.len() + 20;
+                answer.keys.push(key.into());
+                answer.values.push(Some(value));
+                let too_large = || {
+                    format!(
+                        "a task has more than {} MiB in `{operator}`. Set a limit, or mirror the state to a sink",
+                        LIMIT_BYTES >> 21
+                    )
+                };
+                if bytes <= LIMIT_BYTES / 2 {
+                    Ok((answer.keys.len() as u64) < *limit)
+                } else {
+                    Err(Error::configuration(too_large()))
+                }
+            })?;
             Ok(answer)
         }
     }

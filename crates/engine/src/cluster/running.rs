@@ -4,24 +4,24 @@ use std::collections::BTreeMap;
 use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
-use crate::observe::status::ContextState;
-use crate::graph::part_info::PartInfo;
 use super::listener;
 use super::open::Tasks;
-use crate::observe::listen::StreamingListener;
-use millpond_connector::clock::Clock;
-use millpond_connector::guard::UserCode;
 use super::roster::Roster;
 use super::status::ClusterStatus;
 use crate::context::running::RunningContext;
 use crate::context::supervisor;
+use crate::graph::part_info::PartInfo;
+use crate::observe::listen::StreamingListener;
+use crate::observe::status::ContextState;
 use crate::protocol::role::Goal;
 use crate::runtime::mailbox::Message;
 use crate::runtime::task::control::{Control, ProcessLinks};
 use crate::runtime::task::heartbeat::ATTEMPT;
 use crate::threads::fork::ForkMutex;
 use crate::threads::pending::EndWaiters;
+use millpond_connector::clock::Clock;
 use millpond_connector::error::{Error, ErrorKind, Result};
+use millpond_connector::guard::UserCode;
 
 /// The handle of a process in a cluster.
 #[derive(Clone)]

@@ -1,20 +1,20 @@
 //! Reads the state of an application in a cluster: a key is answered by its task. Without peers, the error names
 //! the process that has it.
 
-use std::borrow::Borrow;
-use std::collections::BTreeMap;
-use std::marker::PhantomData;
-use std::time::{Duration, Instant};
-use std::fmt;
 use crate::context::live_state::{AsOf, Each, GetMany, Scan, Step};
 use millpond_connector::time::BatchTime;
+use std::borrow::Borrow;
+use std::collections::BTreeMap;
+use std::fmt;
+use std::marker::PhantomData;
+use std::time::{Duration, Instant};
 
 use serde::Serialize;
 
 use super::questions::{Answer, Question};
 use super::running::RunningCluster;
 use crate::compute::rdd::{Key, Value};
-use crate::context::live_state::{TaskState, TIMEOUT, find_operator};
+use crate::context::live_state::{TIMEOUT, TaskState, find_operator};
 use crate::graph::scope::Home;
 use crate::operators::collections::{Collection, CollectionSize, Reader};
 use crate::threads::pending::Pending;
@@ -44,7 +44,14 @@ impl RunningCluster {
                 "each task has its own state of `{name}`, so a key does not say which one to ask. Ask each of running.tasks()"
             ))
         })?;
-        Ok(ClusterState { running: self.clone(), operator: name.to_owned(), home, timeout: TIMEOUT, keys, types: PhantomData })
+        Ok(ClusterState {
+            running: self.clone(),
+            operator: name.to_owned(),
+            home,
+            timeout: TIMEOUT,
+            keys,
+            types: PhantomData,
+        })
     }
 }
 
@@ -68,11 +75,17 @@ impl<K: Key, V: Value> ClusterState<K, V> {
         ClusterState { timeout, ..self }
     }
 
-    pub(crate) fn get_many<'q, Q: Serialize + ?Sized + 'q>(&self, keys: impl IntoIterator<Item = &'q Q>) -> Result<AsOf<Vec<Option<V>>>> {
+    pub(crate) fn get_many<'q, Q: Serialize + ?Sized + 'q>(
+        &self,
+        keys: impl IntoIterator<Item = &'q Q>,
+    ) -> Result<AsOf<Vec<Option<V>>>> {
         self.get_divided(self.divide(keys)?)
     }
 
-    pub(crate) fn get_many_async<'q, Q: Serialize + ?Sized + 'q>(&self, keys: impl IntoIterator<Item = &'q Q>) -> GetMany<V> {
+    pub(crate) fn get_many_async<'q, Q: Serialize + ?Sized + 'q>(
+        &self,
+        keys: impl IntoIterator<Item = &'q Q>,
+    ) -> GetMany<V> {
         let asked = self.divide(keys).and_then(|mut by_task| match by_task.first_key_value() {
             Some((&task, _)) if by_task.len() == 1 && !self.is_forwarded(task) => {
                 Ok(self.of_task(task)?.get_encoded_async(Ok(by_task.remove(&task).unwrap_or_default().1)))

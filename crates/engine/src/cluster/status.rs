@@ -91,57 +91,6 @@ pub struct TaskMove {
 pub(super) type Table = (&'static str, Vec<Vec<String>>);
 
 impl ClusterStatus {
-    /// Reads the status from outside of the application.
-    #[doc(hidden)]
-    pub fn read(tasks: &dyn Tasks, application: &str) -> Result<ClusterStatus> {
-        Ok(ClusterStatus::of(application, &ClusterStatus::roster(&*tasks.members(application)?, application)?))
-    }
-
-    /// Unparks a task from outside of the application. Returns whether it was parked.
-    #[doc(hidden)]
-    pub fn unpark(tasks: &dyn Tasks, application: &str, task: u32) -> Result<bool> {
-        let log = tasks.members(application)?;
-        let roster = ClusterStatus::roster(&*log, application)?;
-        let Some(parked) = roster.attempts.get(&task).filter(|attempt| attempt.parks()) else {
-            let waits =
-                |why| Err(Error::configuration(format!("task {task} is tried again by itself, and fails: {why}")));
-            return roster.why_parked(task).map_or(Ok(false), waits);
-        };
-        log.append(&format!("{ATTEMPT}{task}"), None, READ_LIMIT);
-        if ClusterStatus::roster(&*log, application)?.attempts.get(&task) == Some(parked) {
-            let what = format!(
-                "task {task} is still parked. Either it has failed again, or this client may not write to the member topic"
-            );
-            return Err(Error::new(ErrorKind::Retry, what));
-        }
-        Ok(true)
-    }
-
-    /// Leaves an order for a task, and unparks it.
-    #[doc(hidden)]
-    pub fn give(tasks: &dyn Tasks, application: &str, task: u32, order: Order) -> Result<GivenOrder> {
-        let log = tasks.members(application)?;
-        let roster = ClusterStatus::roster(&*log, application)?;
-        if let Some(count) = roster.all().map(|(_, member, _)| member.task_count).max().filter(|count| task >= *count) {
-            return Err(Error::configuration(format!("there is no task {task}: `{application}` has {count}, from 0")));
-        }
-        let given = order.given(Some(task), roster.orders_for(task))?;
-        log.append(&format!("{}{}", orders::KEY, given.id), Some(&given.encode()), READ_LIMIT);
-        log.append(&format!("{ATTEMPT}{task}"), None, READ_LIMIT);
-        let refused = || {
-            Error::new(
-                ErrorKind::Retry,
-                "the order was not stored. This client must be allowed to write to the member topic",
-            )
-        };
-        ClusterStatus::roster(&*log, application)?.orders.remove(&given.id).ok_or_else(refused)
-    }
-
-    #[doc(hidden)]
-    pub fn orders(tasks: &dyn Tasks, application: &str) -> Result<Vec<GivenOrder>> {
-        Ok(ClusterStatus::roster(&*tasks.members(application)?, application)?.orders.into_values().collect())
-    }
-
     /// Reads the member log to its end.
     fn roster(log: &dyn MemberLog, application: &str) -> Result<Roster> {
         let (mut tail, mut roster, since) = (log.tail()?, Roster::default(), Instant::now());
@@ -163,9 +112,16 @@ impl ClusterStatus {
     /// Describes an application without a cluster.
     pub(crate) fn alone(application: &str, committed: BatchTime) -> ClusterStatus {
         let address = "this process".to_owned();
-        let task = TaskStatus { owner: Some(address.clone()), committed_ms: committed.as_ms(), ..TaskStatus::default() };
-        let member = MemberStatus { address, version: String::new(), is_alive: true, is_leaving: false, tasks: vec![0] };
-        ClusterStatus { application: application.to_owned(), members: vec![member], tasks: vec![task], moves: Vec::new() }
+        let task =
+            TaskStatus { owner: Some(address.clone()), committed_ms: committed.as_ms(), ..TaskStatus::default() };
+        let member =
+            MemberStatus { address, version: String::new(), is_alive: true, is_leaving: false, tasks: vec![0] };
+        ClusterStatus {
+            application: application.to_owned(),
+            members: vec![member],
+            tasks: vec![task],
+            moves: Vec::new(),
+        }
     }
 
     pub(super) fn of(application: &str, roster: &Roster) -> ClusterStatus {
@@ -304,6 +260,58 @@ impl ClusterStatus {
             page += &format!("millpond_cluster_tasks{{{application},state=\"{state}\"}} {count}\n");
         }
         page
+    }
+}
+
+/// Methods of `ClusterStatus` for extensions.
+#[easy_ext::ext(ClusterStatusOrders)]
+impl ClusterStatus {
+    /// Reads the status from outside of the application.
+    pub fn read(tasks: &dyn Tasks, application: &str) -> Result<ClusterStatus> {
+        Ok(ClusterStatus::of(application, &ClusterStatus::roster(&*tasks.members(application)?, application)?))
+    }
+
+    /// Unparks a task from outside of the application. Returns whether it was parked.
+    pub fn unpark(tasks: &dyn Tasks, application: &str, task: u32) -> Result<bool> {
+        let log = tasks.members(application)?;
+        let roster = ClusterStatus::roster(&*log, application)?;
+        let Some(parked) = roster.attempts.get(&task).filter(|attempt| attempt.parks()) else {
+            let waits =
+                |why| Err(Error::configuration(format!("task {task} is tried again by itself, and fails: {why}")));
+            return roster.why_parked(task).map_or(Ok(false), waits);
+        };
+        log.append(&format!("{ATTEMPT}{task}"), None, READ_LIMIT);
+        if ClusterStatus::roster(&*log, application)?.attempts.get(&task) == Some(parked) {
+            let what = format!(
+                "task {task} is still parked. Either it has failed again, or this client may not write to the member topic"
+            );
+            return Err(Error::new(ErrorKind::Retry, what));
+        }
+        Ok(true)
+    }
+
+    /// Leaves an order for a task, and unparks it.
+    pub fn give(tasks: &dyn Tasks, application: &str, task: u32, order: Order) -> Result<GivenOrder> {
+        let log = tasks.members(application)?;
+        let roster = ClusterStatus::roster(&*log, application)?;
+        if let Some(count) = roster.all().map(|(_, member, _)| member.task_count).max().filter(|count| task >= *count) {
+            return Err(Error::configuration(format!("there is no task {task}: `{application}` has {count}, from 0")));
+        }
+        let given = order.given(Some(task), roster.orders_for(task))?;
+        log.append(&format!("{}{}", orders::KEY, given.id), Some(&given.encode()), READ_LIMIT);
+        log.append(&format!("{ATTEMPT}{task}"), None, READ_LIMIT);
+        let refused = || {
+            Error::new(
+                ErrorKind::Retry,
+                "the order was not stored. This client must be allowed to write to the member topic",
+            )
+        };
+        ClusterStatus::roster(&*log, application)?.orders.remove(&given.id).ok_or_else(refused)
+    }
+
+    /// Returns the commands that operators have given to the tasks.
+    pub fn orders(tasks: &dyn Tasks, application: &str) -> Result<Vec<GivenOrder>> {
+        Ok(ClusterStatus::roster(&*tasks.members(application)?, application)?.orders.into_values().collect())
     }
 }
 

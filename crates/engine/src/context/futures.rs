@@ -4,7 +4,6 @@ use std::time::Duration;
 
 use millpond_connector::time::BatchTime;
 
-use super::OpenContext;
 use super::running::RunningContext;
 use crate::observe::status::ContextState;
 use crate::runtime::mailbox::Message;

@@ -1,4 +1,8 @@
-//! Opens a context, and starts it.
+//! The life of one context: of an application without a cluster, or of one of its tasks.
+//!
+//! `builder` collects the settings. Opening describes the pipeline, locks the directory, and checks that the two fit. Starting hands
+//! all that to the driver's thread, which recovers first. `running` and `live_state` then talk to the driver through its mailbox, and
+//! read the status that it publishes.
 
 pub(crate) mod builder;
 pub(crate) mod check;
@@ -126,8 +130,8 @@ impl Builder {
             (shown.signals, shown.overdue) = (parts.calls.outside.signals.clone(), settings.overdue());
         });
         let bus = Arc::new(Bus::default());
-        parts.graph.cadence.sees_empty |= !listeners.is_empty();
-        parts.graph.cadence.is_regular |= !listeners.is_empty();
+        parts.graph.batch_needs.sees_empty |= !listeners.is_empty();
+        parts.graph.batch_needs.is_regular |= !listeners.is_empty();
         listeners.into_iter().try_for_each(|(name, listener)| bus.add(name, listener))?;
         let metrics = Arc::new(Metrics::new(&settings.application, incidents));
         metrics.describe(

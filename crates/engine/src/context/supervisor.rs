@@ -15,7 +15,6 @@ const SOCKET: &str = "NOTIFY_SOCKET";
 const WATCHDOG: &str = "WATCHDOG_USEC";
 
 /// Sends a message such as `READY=1`.
-#[doc(hidden)]
 pub fn notify_systemd(message: &str) {
     let Some(socket) = std::env::var_os(SOCKET) else { return };
     if let Err(error) = send(&socket.to_string_lossy(), message) {

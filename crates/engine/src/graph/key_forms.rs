@@ -9,12 +9,12 @@ use millpond_connector::{Datum, Error, Result};
 
 use super::Graph;
 use super::stream::{DStream, Node};
+use crate::graph::parts::GraphChanges;
 
 /// Number of keys that each side of a join shows after a start.
 const SAMPLED_KEYS: usize = 1000;
 
-/// The types of the first keys of a stream or a table. It is public for the Python package.
-#[doc(hidden)]
+/// The types of the first keys of a stream or a table.
 #[derive(Clone, Debug, Default)]
 pub struct KeyForms(Arc<Sample>);
 
@@ -97,18 +97,20 @@ impl JoinedKeys {
     }
 }
 
+/// Methods of `Graph` for extensions.
+#[easy_ext::ext(GraphKeyForms)]
 impl Graph<'_> {
-    /// Compares the keys on the two sides of a join. It is public for the Python package.
-    #[doc(hidden)]
+    /// Compares the keys on the two sides of a join.
     pub fn joins_keys(&self, place: &str, sides: [KeyForms; 2]) {
         let join = JoinedKeys { place: place.into(), sides, is_decided: self.accepts_change().into() };
         self.with_parts(|parts| parts.joins.push(join));
     }
 }
 
+/// Methods of `DStream` for extensions.
+#[easy_ext::ext(StreamKeyForms)]
 impl<T: Send + 'static> DStream<'_, T> {
     /// Looks at the keys that this handle of the stream passes on. That adds no step to the program.
-    #[doc(hidden)]
     pub fn key_forms(&self, key_of: fn(&T) -> &dyn Any) -> KeyForms {
         let (forms, node, label) = (KeyForms::default(), self.node(), self.label.clone());
         let shared = forms.clone();

@@ -12,6 +12,7 @@ use millpond_state::{AnySpec, OperatorRecord};
 use super::Graph;
 use super::parts::GraphParts;
 use crate::compute::rdd::Key;
+use crate::graph::parts::GraphChanges;
 
 type CheckClasses = fn(&str, &BTreeSet<String>) -> Result<()>;
 

@@ -1,4 +1,12 @@
-//! The graph of a pipeline during its description, and the parts the engine takes from it.
+//! The description of a pipeline: [`Graph`], and `DStream` in `stream`.
+//!
+//! A program's closure runs once, when the context is opened. Each operator that it calls returns a new `DStream`, whose *node* is a
+//! function from a `BatchRun` (`run`) to that batch's `Rdd`. Nothing is computed yet. What the runtime must know is registered with the
+//! graph: sources (`source`), outputs (`output`) and names (`parts`, `fingerprint`). Errors are collected, so that operators can be
+//! chained without `?`. For each batch, the runtime then calls the outputs, which call the nodes before them.
+//!
+//! A stream also carries what later operators must know of earlier ones: its named parts (`upstream`), the tasks that have its
+//! records (`scope`), and its shuffles (`lineage`, `steps`). `pacing` notes which batches without input are needed.
 
 pub(crate) mod epoch;
 pub(crate) mod erased_source;

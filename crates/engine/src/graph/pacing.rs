@@ -8,7 +8,7 @@ use millpond_connector::error::Result;
 pub(crate) type NextDue = Box<dyn Fn(&RddEnv) -> Result<u64> + Send>;
 
 #[derive(Default)]
-pub(crate) struct Cadence {
+pub(crate) struct BatchNeeds {
     /// Batches without input can have results or effects at any time.
     pub(crate) sees_empty: bool,
     /// Each batch has to stand for one interval.
@@ -37,24 +37,27 @@ impl Graph<'_> {
 
     /// Notes that a function of the program is called once for each batch.
     pub(crate) fn sees_batches(&self) {
-        self.with_parts(|parts| (parts.cadence.sees_empty, parts.cadence.is_regular) = (true, true));
-    }
-
-    /// Adds an operator for whole batches or partitions whose function does nothing without records.
-    #[doc(hidden)]
-    pub fn for_records_only<R>(&self, add: impl FnOnce() -> R) -> R {
-        let before = self.with_parts(|parts| (parts.cadence.sees_empty, parts.cadence.is_regular));
-        let added = add();
-        self.with_parts(|parts| (parts.cadence.sees_empty, parts.cadence.is_regular) = before);
-        added
+        self.with_parts(|parts| (parts.batch_needs.sees_empty, parts.batch_needs.is_regular) = (true, true));
     }
 
     pub(crate) fn schedule_by_arrival(&self, next_due: NextDue) {
-        self.with_parts(|parts| parts.cadence.goes_by_arrival = true);
+        self.with_parts(|parts| parts.batch_needs.goes_by_arrival = true);
         self.schedule(next_due);
     }
 
     pub(crate) fn schedule(&self, next_due: NextDue) {
-        self.with_parts(|parts| parts.cadence.schedules.push(next_due));
+        self.with_parts(|parts| parts.batch_needs.schedules.push(next_due));
+    }
+}
+
+/// Methods of `Graph` for extensions.
+#[easy_ext::ext(GraphPacing)]
+impl Graph<'_> {
+    /// Adds an operator for whole batches or partitions whose function does nothing without records.
+    pub fn for_records_only<R>(&self, add: impl FnOnce() -> R) -> R {
+        let before = self.with_parts(|parts| (parts.batch_needs.sees_empty, parts.batch_needs.is_regular));
+        let added = add();
+        self.with_parts(|parts| (parts.batch_needs.sees_empty, parts.batch_needs.is_regular) = before);
+        added
     }
 }

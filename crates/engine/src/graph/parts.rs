@@ -58,7 +58,7 @@ pub(crate) struct GraphParts {
     pub(crate) needs_every_batch: bool,
     /// The longest slide of any window, in milliseconds; 0 without windows.
     pub(crate) longest_slide_ms: u64,
-    pub(crate) cadence: super::pacing::Cadence,
+    pub(crate) batch_needs: super::pacing::BatchNeeds,
     /// The shortest checkpoint interval requested by a stream.
     pub(crate) checkpoint_interval: Option<Duration>,
 }
@@ -87,13 +87,16 @@ impl GraphParts {
 }
 
 impl super::Graph<'_> {
-    /// Returns whether the program has called `accept_changed_program`.
-    #[doc(hidden)]
-    pub fn accepts_change(&self) -> bool {
-        self.with_parts(|parts| parts.accepts_change())
-    }
-
     pub(crate) fn accept_change(&self) {
         self.with_parts(|parts| _ = parts.shared_by_sinks.get::<AcceptsChange>().0.set(()));
+    }
+}
+
+/// Methods of `Graph` for extensions.
+#[easy_ext::ext(GraphChanges)]
+impl super::Graph<'_> {
+    /// Returns whether the program has called `accept_changed_program`.
+    pub fn accepts_change(&self) -> bool {
+        self.with_parts(|parts| parts.accepts_change())
     }
 }

@@ -19,9 +19,10 @@ fn part_of(view: &str) -> String {
     format!("{view}{VIEW_PART}{READINGS}")
 }
 
+/// Methods of `Graph` for extensions.
+#[easy_ext::ext(GraphReadings)]
 impl Graph<'_> {
-    /// Notes that a view reads something in a row as this value. It is public for the Python package.
-    #[doc(hidden)]
+    /// Notes that a view reads something in a row as this value.
     pub fn reads_as(&self, view: &str, what: String, value: &str) {
         let [name, value] = [&*what, value].map(|text| format!("{:016x}", xxh3_64(text.as_bytes())));
         self.with_parts(|parts| {

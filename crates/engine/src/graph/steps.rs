@@ -20,12 +20,6 @@ pub(crate) struct Steps {
 }
 
 impl Graph<'_> {
-    /// From now on only named parts and these steps count, because one operator of Python has any number of them.
-    #[doc(hidden)]
-    pub fn next_steps(&self, kinds: Vec<String>) {
-        self.with_parts(|parts| parts.steps.next = Some(kinds));
-    }
-
     pub(crate) fn count_step(&self, label: &str, Upstream { names, lineage, .. }: &mut Upstream) {
         let is_named = matches!(&names[..], [name] if **name == *label);
         let own = || Vec::from_iter(label.rsplit_once('.').filter(|_| !is_named).map(|(_, kind)| kind.to_owned()));
@@ -52,6 +46,15 @@ impl Graph<'_> {
                 around.entry(part.into()).or_insert(lineage.steps);
             }
         });
+    }
+}
+
+/// Methods of `Graph` for extensions.
+#[easy_ext::ext(GraphSteps)]
+impl Graph<'_> {
+    /// From now on only named parts and these steps count, because one operator of Python has any number of them.
+    pub fn next_steps(&self, kinds: Vec<String>) {
+        self.with_parts(|parts| parts.steps.next = Some(kinds));
     }
 }
 

@@ -16,7 +16,7 @@ macro_rules! either {
 pub(crate) mod running;
 mod start;
 mod state;
-mod watch;
+pub(crate) mod watch;
 
 pub use running::Running;
 pub use start::StreamingContext;

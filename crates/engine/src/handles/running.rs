@@ -195,13 +195,6 @@ impl Running {
         either!(&self.0, handle => handle.stop_gracefully())
     }
 
-    /// Gives signs of life until the context stops, if systemd wants them. A context that waits for a broker or for space on a
-    /// disk is alive: a restart would only add a recovery.
-    #[doc(hidden)]
-    pub fn give_signs_of_life(&self) {
-        either!(&self.0, handle => handle.give_signs_of_life())
-    }
-
     /// Like [`await_ready`](Self::await_ready), without blocking the thread.
     ///
     /// ```
@@ -278,6 +271,16 @@ impl Running {
     }
 }
 
+/// Methods of `Running` for extensions.
+#[easy_ext::ext(RunningSupervision)]
+impl Running {
+    /// Gives signs of life until the context stops, if systemd wants them. A context that waits for a broker or for space on a
+    /// disk is alive: a restart would only add a recovery.
+    pub fn give_signs_of_life(&self) {
+        either!(&self.0, handle => handle.give_signs_of_life())
+    }
+}
+
 /// The tasks of a cluster.
 impl Running {
     /// Returns the tasks that this process runs at the moment, by number.
@@ -306,7 +309,9 @@ impl Running {
     /// ```
     pub fn status(&self) -> ClusterStatus {
         match &self.0 {
-            Either::Alone(context) => ClusterStatus::alone(&context.application, context.status.read().progress.committed),
+            Either::Alone(context) => {
+                ClusterStatus::alone(&context.application, context.status.read().progress.committed)
+            }
             Either::Cluster(process) => process.status(),
         }
     }

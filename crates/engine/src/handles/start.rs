@@ -200,8 +200,12 @@ impl StreamingContext {
     /// ```
     pub fn run_until_signal_with(self, ready: impl FnOnce(&Running)) -> Result<()> {
         match self.0 {
-            Either::Alone(context) => context.run_until_signal_with(|context| ready(&Running(Either::Alone(context.clone())))),
-            Either::Cluster(process) => process.run_until_signal_with(|process| ready(&Running(Either::Cluster(process.clone())))),
+            Either::Alone(context) => {
+                context.run_until_signal_with(|context| ready(&Running(Either::Alone(context.clone()))))
+            }
+            Either::Cluster(process) => {
+                process.run_until_signal_with(|process| ready(&Running(Either::Cluster(process.clone()))))
+            }
         }
     }
 }

@@ -227,9 +227,12 @@ impl Running {
     pub fn console_address(&self) -> Option<SocketAddr> {
         either!(&self.0, handle => handle.console_address())
     }
+}
 
+/// Methods of `Running` for extensions.
+#[easy_ext::ext(RunningCheckpoints)]
+impl Running {
     /// Returns the saved state of each task, for SQL. Only the first has the operators whose state is not divided.
-    #[doc(hidden)]
     pub fn saved_states(&self) -> Result<Vec<SavedState>> {
         match &self.0 {
             Either::Alone(context) => Ok(vec![read_state(&context.live.directory)?]),

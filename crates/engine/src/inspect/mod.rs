@@ -16,7 +16,7 @@ mod place;
 mod positions;
 mod report;
 mod savepoint;
-mod state;
+pub(crate) mod state;
 mod verify;
 
 use std::path::Path;

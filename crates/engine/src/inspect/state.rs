@@ -288,18 +288,6 @@ impl SavedState {
         Ok(is_found)
     }
 
-    /// Returns the rows as they are stored, also those of hidden operators.
-    #[doc(hidden)]
-    pub fn reader(&self) -> &StateReader {
-        &self.reader
-    }
-
-    /// Returns the settings of an operator over event time, as the fingerprint has them.
-    #[doc(hidden)]
-    pub fn settings(&self, operator: &str) -> Option<&str> {
-        self.fingerprint.as_ref()?.settings_of(operator)
-    }
-
     /// Returns an operator whose keys and values may be shown.
     fn shown(&self, operator: &str) -> Result<&SavedOperator> {
         let Some(known) =
@@ -331,6 +319,20 @@ impl SavedState {
         each: &mut dyn FnMut(&[u8], V) -> Result<bool>,
     ) -> Result<()> {
         reads.scan(ScanStored { reader: &self.reader, operator }, each)
+    }
+}
+
+/// Methods of `SavedState` for extensions.
+#[easy_ext::ext(SavedStateRows)]
+impl SavedState {
+    /// Returns the rows as they are stored, also those of hidden operators.
+    pub fn reader(&self) -> &StateReader {
+        &self.reader
+    }
+
+    /// Returns the settings of an operator over event time, as the fingerprint has them.
+    pub fn settings(&self, operator: &str) -> Option<&str> {
+        self.fingerprint.as_ref()?.settings_of(operator)
     }
 }
 

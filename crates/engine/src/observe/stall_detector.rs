@@ -122,9 +122,9 @@ impl StatusSnapshot {
 }
 
 /// The thread that logs overdue calls. The driver cannot, because it may be waiting for one of them.
-pub(crate) struct Lookout(Option<(Sender<()>, JoinHandle<()>)>);
+pub(crate) struct StallDetector(Option<(Sender<()>, JoinHandle<()>)>);
 
-impl Lookout {
+impl StallDetector {
     pub(crate) fn start(application: String, status: Arc<Status>) -> Result<Self> {
         let (alive, ended) = crossbeam_channel::bounded(0);
         let thread = std::thread::Builder::new().name(format!("{application}-lookout")).spawn(move || {
@@ -154,11 +154,11 @@ impl Lookout {
         });
         let thread =
             thread.map_err(|error| Error::new(ErrorKind::Retry, "cannot start a thread").with_source(error))?;
-        Ok(Lookout(Some((alive, thread))))
+        Ok(StallDetector(Some((alive, thread))))
     }
 }
 
-impl Drop for Lookout {
+impl Drop for StallDetector {
     fn drop(&mut self) {
         if let Some((alive, thread)) = self.0.take() {
             drop(alive);

@@ -60,14 +60,6 @@ impl<'g, T: Send + 'static> DStream<'g, T> {
         self
     }
 
-    /// Directly after [`named`](Self::named), lets the stream meet those of any slide. It is public for the Python package.
-    #[doc(hidden)]
-    pub fn without_slide(mut self) -> Self {
-        self.slide_ms = self.graph.slide_ms_of(&self.label, &[]);
-        self.graph.set_slide_ms(&self.label, self.slide_ms);
-        self
-    }
-
     /// Applies a function to all records of each batch, in order and in one task. An error fails
     /// the task.
     ///
@@ -95,6 +87,17 @@ impl<'g, T: Send + 'static> DStream<'g, T> {
             Ok(rdd.gather().try_map_partitions_labelled(label, move |records| f(records.collect(), time)))
         });
         mapped.in_scope(scope)
+    }
+}
+
+/// Methods of `DStream` for extensions.
+#[easy_ext::ext(StreamSlides)]
+impl<'g, T: Send + 'static> DStream<'g, T> {
+    /// Directly after [`named`](Self::named), lets the stream meet those of any slide.
+    pub fn without_slide(mut self) -> Self {
+        self.slide_ms = self.graph.slide_ms_of(&self.label, &[]);
+        self.graph.set_slide_ms(&self.label, self.slide_ms);
+        self
     }
 }
 

@@ -7,7 +7,7 @@ use std::sync::Arc;
 use millpond_connector::error::{Error, Result};
 use millpond_connector::remedy::FOR_EACH;
 
-use super::calls::{AfterCommit, Outside};
+use super::calls::{AfterCommit, CallBook};
 use super::replacements::Replacements;
 use super::shuffle::inbox::Inbox;
 use super::shuffle::receive::Shuffles;
@@ -80,7 +80,7 @@ pub(crate) struct ShuffleParts {
 /// What deals with the world outside of sources and sinks: requests, calls and subscriptions.
 #[derive(Default)]
 pub(crate) struct CallParts {
-    pub(crate) outside: Arc<Outside>,
+    pub(crate) outside: Arc<CallBook>,
     pub(crate) after_commit: Vec<Arc<dyn AfterCommit>>,
     /// The limit of each operator that makes its batch wait for calls.
     pub(crate) in_flight: Vec<u64>,

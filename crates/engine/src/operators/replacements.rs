@@ -145,22 +145,21 @@ impl Program {
     }
 }
 
+/// Methods of `Graph` for extensions.
+#[easy_ext::ext(GraphReplacements)]
 impl Graph<'_> {
-    /// Notes that an operator keeps only the `n` best values of each key. It is public for the Python package.
-    #[doc(hidden)]
+    /// Notes that an operator keeps only the `n` best values of each key.
     pub fn set_top(&self, name: &str, n: usize) {
         self.accumulates(name);
         self.with_parts(|parts| parts.fingerprint.set_top(name, n));
     }
 
-    /// Notes that an operator takes each record for a new fact. It is public for the Python package.
-    #[doc(hidden)]
+    /// Notes that an operator takes each record for a new fact.
     pub fn accumulates(&self, name: &str) {
         self.with_program(|parts| parts.replacements.accumulating.push(name.to_owned()));
     }
 
-    /// Returns the parts whose records replace each other. It is public for the test kit.
-    #[doc(hidden)]
+    /// Returns the parts whose records replace each other.
     pub fn readers_of_replacements(&self) -> Vec<String> {
         self.with_program(|parts| {
             let readers = parts.replacements.streams.iter().flat_map(|stream| parts.readers_of(stream));
@@ -191,18 +190,21 @@ impl<T> DStream<'_, T> {
         self
     }
 
-    /// Notes that the records are the changes of a view's rows. It is public for SQL.
-    #[doc(hidden)]
-    pub fn changes_of(self, view: &str) -> Self {
-        let streams = self.upstream.iter().map(|stream| (stream.clone(), view.to_owned()));
-        self.graph.with_program(|parts| parts.replacements.of_views.extend(streams));
-        self
-    }
-
     /// Notes that each record replaces the last one of its key.
     pub(crate) fn replacing(mut self) -> Self {
         self.lineage.results = self.upstream.first().cloned().map(Results::Replacing).unwrap_or_default();
         self.graph.with_program(|parts| parts.replacements.streams.extend(self.upstream.iter().cloned()));
+        self
+    }
+}
+
+/// Methods of `DStream` for extensions.
+#[easy_ext::ext(ViewChanges)]
+impl<T> DStream<'_, T> {
+    /// Notes that the records are the changes of a view's rows.
+    pub fn changes_of(self, view: &str) -> Self {
+        let streams = self.upstream.iter().map(|stream| (stream.clone(), view.to_owned()));
+        self.graph.with_program(|parts| parts.replacements.of_views.extend(streams));
         self
     }
 }

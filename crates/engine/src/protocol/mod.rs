@@ -1,5 +1,13 @@
-//! Settings, decisions and the means to run actors. `machine` decides about batches, and `rules` validates what recovery
-//! finds. Neither uses a clock, a file or a thread.
+//! What the engine decides. The machines and checks use no clock, file or thread, so tests can try every order of events.
+//!
+//! - `machine` is the life of batches. It gets events, such as "planned" or "committed", and answers with commands.
+//! - `role` is the life of a task in a cluster, and `handover` chooses the moment of a takeover.
+//! - `recovery_checks` says whether log, checkpoint and sinks belong together. `manifest` and `routes` are what a checkpoint
+//!   records for that.
+//! - `pacing` limits a batch, and `missed` groups the batches that were due during downtime.
+//! - `admin` has the commands of operators, such as skipping a record. `settings` and `memory` have the program's choices.
+//!
+//! `runtime` feeds the machines and carries out their commands.
 
 pub mod admin;
 pub(crate) mod handover;

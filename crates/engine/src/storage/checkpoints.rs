@@ -38,7 +38,7 @@ const STEP_BYTES: usize = 1 << 20;
 const SYNC_BYTES: usize = 4 << 20;
 
 /// Waits until a number of bytes may be transferred.
-pub(crate) type Pace<'a> = &'a (dyn Fn(usize) + Sync);
+pub(crate) type Ramp<'a> = &'a (dyn Fn(usize) + Sync);
 
 /// When the files of a checkpoint are needed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -84,7 +84,7 @@ impl Checkpoints {
     }
 
     /// Uploads files from a directory, each with the name of its object. `pace` hears of all bytes before they are sent.
-    pub(crate) fn put(&self, files: &[(&String, &SnapshotFile)], from: &Path, pace: Pace<'_>) -> Result<()> {
+    pub(crate) fn put(&self, files: &[(&String, &SnapshotFile)], from: &Path, pace: Ramp<'_>) -> Result<()> {
         self.in_parallel(files, &|(object, file)| {
             let from = from.join(&file.name);
             let mut content = std::fs::File::open(&from).map_err(|error| failed("read", &from, error))?;
@@ -121,7 +121,7 @@ impl Checkpoints {
     }
 
     /// Reads an object, and returns whether it has the content of a file.
-    pub(crate) fn is_sound(&self, object: &str, file: &SnapshotFile, pace: Pace<'_>) -> Result<bool> {
+    pub(crate) fn is_sound(&self, object: &str, file: &SnapshotFile, pace: Ramp<'_>) -> Result<bool> {
         let Some(mut content) = self.open(object, file)? else { return Ok(false) };
         let copied = copy(&mut content, file, &self.store.root().join(object), &mut |bytes| {
             pace(bytes.len());

@@ -1,4 +1,10 @@
-//! What outlives a process: the directory, savepoints, and for a cluster the task log and the uploaded checkpoints.
+//! What outlives a process. docs/formats.md has the bytes.
+//!
+//! A start locks the `directory` and picks its newest checkpoint. `journal` then reads the log, which has the `plans` since that
+//! checkpoint and their `results`. `fit` and `stored_names` compare the program with what is stored, before anything is changed.
+//!
+//! If the disk may be lost, the directory is only a cache. `checkpoints` are then uploaded, and the log is in a store (`in_store`) or in
+//! a topic (`record`). `rescale` continues such an application with another number of tasks.
 
 pub(crate) mod checkpoints;
 pub(crate) mod directory;

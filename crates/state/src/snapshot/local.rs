@@ -92,7 +92,6 @@ impl LocalSnapshotStore {
     }
 
     /// Sets what [`SnapshotStore::is_unverified`] returns.
-    #[doc(hidden)]
     pub fn set_unverified(&self, is_unverified: bool) {
         self.unverified.store(is_unverified, Ordering::SeqCst);
     }

@@ -84,7 +84,6 @@ pub trait SnapshotStore: Send + Sync + 'static {
     fn bad(&self) -> Result<Vec<(String, String)>>;
 
     /// Returns whether damaged files may still be unmarked, so that retention must leave a snapshot to fall back to.
-    #[doc(hidden)]
     fn is_unverified(&self) -> bool {
         false
     }
@@ -263,7 +262,6 @@ impl Snapshot {
 
     /// Like [`verify`](Self::verify), while retention may delete the snapshot. It marks and logs every damaged file that is
     /// left, and returns whether it has come to the end.
-    #[doc(hidden)]
     pub fn mark_damaged_files(&self, go_on: &dyn Fn() -> bool) -> Result<bool> {
         for file in self.manifest.needed() {
             match read_checksum(&*self.store, file, go_on) {

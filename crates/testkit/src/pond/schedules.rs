@@ -10,6 +10,7 @@ use serde_json::{Value, json};
 
 use super::TestPond;
 use crate::Output;
+use millpond::extend::GraphReplacements;
 
 /// The year 2100, so that no record is from the future.
 const START_MS: u64 = 4_102_444_800_000;

@@ -24,7 +24,6 @@ use crate::error::{Error, ErrorKind, Result};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
-#[doc(hidden)]
 pub use crate::walk::names::is_unordered;
 pub use document::{Document, named_field};
 pub(crate) use document::{MOST_UNITS, named_elements};
@@ -35,7 +34,6 @@ pub use tokens::{DEPTH_LIMIT, MARK, Scalar};
 use tokens::{Failure, after_mark};
 pub use trace::Shape;
 pub use trace::written::traced_fields;
-#[doc(hidden)]
 pub use typed::AnyCodec;
 pub use typed::{Codec, KeyCodec};
 

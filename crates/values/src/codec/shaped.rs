@@ -93,7 +93,6 @@ impl<'a> Shaped<'a> {
     }
 
     /// Returns whether keys of a recorded shape have the same bytes with the wanted one.
-    #[doc(hidden)]
     pub fn keeps_keys(recorded: &str, wanted: &Shape) -> bool {
         recorded == wanted.text() || compare(recorded, wanted).keeps_keys
     }

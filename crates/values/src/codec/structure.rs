@@ -188,7 +188,6 @@ impl Structure {
     }
 
     /// Returns what the values of a type stand for. Most meanings are only in a [`Shape::meant_text`].
-    #[doc(hidden)]
     pub fn meaning(&self, of: &Type) -> Option<Meaning> {
         let Type::Named(number) = of else {
             return matches!(of, Type::Leaf(Leaf::I128 | Leaf::U128)).then_some(Meaning::Integer);
@@ -211,7 +210,6 @@ impl Structure {
     }
 
     /// Returns whether the type has an enum with data, a recursive struct, or any value.
-    #[doc(hidden)]
     pub fn has_free_form(&self) -> bool {
         self.free_form.contains(&true) || self.is_open()
     }

@@ -113,7 +113,6 @@ impl<T: Serialize + DeserializeOwned> Codec<T> {
     }
 
     /// Returns the value that a field of a struct in `record` skips, in the second codec. It is empty for `None`, and null if it is unknown.
-    #[doc(hidden)]
     pub fn skipped(&self, record: &T, of: &str, field: &str) -> Option<&'static [u8]> {
         self.of.note(of, field).or_else(|| self.of.find_notes(&record).ok().and(self.of.note(of, field)))
     }
@@ -144,19 +143,21 @@ impl<T: Serialize + DeserializeOwned> Codec<T> {
 }
 
 /// A [`Codec`] for code that is compiled once for all types.
-#[doc(hidden)]
 #[derive(Clone, Copy, Debug)]
 pub struct AnyCodec(AnyType);
 
 impl AnyCodec {
+    /// Returns the codec of `T`.
     pub fn of<T: Serialize + DeserializeOwned>() -> Self {
         AnyCodec(AnyType::of::<T>())
     }
 
+    /// Returns the shape of its type.
     pub fn shape(&self) -> &'static Shape {
         self.0.shape
     }
 
+    /// Returns whether its values are stored in bincode's layout.
     pub fn is_bincode(&self) -> bool {
         self.0.shape.is_simple
     }
@@ -242,14 +243,12 @@ impl KeyCodec {
     }
 
     /// For keys that are datums, also makes 19 and 19.0 one key, and so one instant in two offsets.
-    #[doc(hidden)]
     #[must_use]
     pub fn with_equal_values(self) -> Self {
         KeyCodec { merges_equal_values: self.merges_in_datum, ..self }
     }
 
     /// Returns whether [`with_equal_values`](Self::with_equal_values) has had an effect.
-    #[doc(hidden)]
     pub fn merges_equal_values(&self) -> bool {
         self.merges_equal_values
     }
@@ -260,7 +259,6 @@ impl KeyCodec {
     }
 
     /// Returns whether an encoded key can have a decimal. A datum tells by its content, and other keys by their type.
-    #[doc(hidden)]
     pub fn has_decimal(&self, mut key: &[u8]) -> bool {
         let structure = self.of.shape.structure();
         let has_one = |datum: crate::Datum| datum.records().any(|name| name == decimals::IN_DATUM);
@@ -269,7 +267,6 @@ impl KeyCodec {
     }
 
     /// Appends a key in its own spelling, like [`Codec::encode_stable`]. Equal keys can have different bytes then.
-    #[doc(hidden)]
     #[inline]
     pub fn encode_as_written<K: Serialize + ?Sized>(&self, key: &K, out: &mut Vec<u8>) -> Result<()> {
         if self.of.shape.is_simple {
@@ -377,7 +374,7 @@ impl KeyCodec {
         if decoded.is_ok() { is_same } else { !is_named(stored) }
     }
 
-    #[doc(hidden)]
+    /// Returns the name of its type, for messages.
     pub fn type_name(&self) -> &'static str {
         self.of.shape.name
     }

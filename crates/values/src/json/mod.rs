@@ -9,8 +9,6 @@ mod watch;
 mod write;
 
 pub use read::from_slice;
-#[doc(hidden)]
 pub use write::Written;
 pub use write::to_vec;
-#[doc(hidden)]
 pub use {documents::Documents, watch::Failure};

@@ -30,7 +30,6 @@ pub fn to_vec<T: Serialize + ?Sized>(value: &T) -> Result<Vec<u8>> {
 }
 
 /// A record as JSON.
-#[doc(hidden)]
 pub struct Written {
     /// Has sorted hash maps and hash sets.
     pub text: Vec<u8>,
@@ -39,6 +38,7 @@ pub struct Written {
 }
 
 impl Written {
+    /// Writes a value as JSON.
     pub fn of<T: Serialize + ?Sized>(value: &T) -> Result<Written> {
         let notes = Notes::default();
         let mut out = serde_json::Serializer::new(Noted(Vec::with_capacity(128), &notes));
@@ -56,6 +56,7 @@ impl Written {
         Ok(Written { text, sorted })
     }
 
+    /// Returns the text with the entries of all maps sorted.
     pub fn into_sorted(self) -> Vec<u8> {
         self.sorted.unwrap_or(self.text)
     }

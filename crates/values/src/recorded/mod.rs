@@ -93,7 +93,6 @@ impl<'a> StoredValue<'a> {
     }
 
     /// Returns the elements of a list or a tuple, or the content of an `Option`; `None` if this is another value.
-    #[doc(hidden)]
     pub fn elements(self) -> Option<Vec<Self>> {
         let ((structure, of), mut rest) = (self.structure?, self.bytes);
         let types = match of {

@@ -9,7 +9,6 @@ const CONTAINER_BYTES: usize = 24 + 16;
 
 /// Estimates the heap usage of `value` in bytes. Also counts parts stored inline, so it tends to overestimate. Unused
 /// capacity of containers is not counted.
-#[doc(hidden)]
 pub fn heap_estimate<T: Serialize + ?Sized>(value: &T) -> u32 {
     let mut counter = Counter(0, usize::MAX);
     // A value that serde rejects fails at its first encoding, with a proper error.

@@ -31,7 +31,6 @@ impl Scalar<'_> {
     }
 
     /// Appends the value as a cell of a text format has it. Null is empty.
-    #[doc(hidden)]
     #[inline]
     pub fn write_text(self, out: &mut Vec<u8>) {
         let written = match self {

@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use clap::Parser;
 use millpond::BoxError;
-use millpond_connector::clock::{Clock, SystemClock};
+use millpond::extend::clock::{Clock, SystemClock};
 use millpond_sql::datafusion::arrow::temporal_conversions::timestamp_ms_to_datetime;
 use millpond_sql::{Format, Rows, StateTables};
 

@@ -2,8 +2,8 @@
 
 use datafusion::arrow::datatypes::{DataType, Field};
 use millpond::Datum;
-use millpond_connector::codec::{Leaf, Type};
-use millpond_connector::datum::Token;
+use millpond::datum::Token;
+use millpond::extend::codec::{Leaf, Type};
 
 use super::Opened;
 use crate::digits::Digits;

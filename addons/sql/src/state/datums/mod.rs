@@ -12,9 +12,9 @@ use datafusion::arrow::compute::{CastOptions, cast_with_options};
 use datafusion::arrow::datatypes::DataType;
 use datafusion::arrow::error::ArrowError;
 use millpond::Datum;
+use millpond::datum::{Reader, Token, Writer};
+use millpond::extend::codec::{self, Leaf, Special, Structure, Type};
 use millpond::inspect::StoredValue;
-use millpond_connector::codec::{self, Leaf, Special, Structure, Type};
-use millpond_connector::datum::{Reader, Token, Writer};
 
 pub(super) use kinds::Kind;
 

@@ -8,8 +8,8 @@ use datafusion::common::plan_err;
 use datafusion::error::Result;
 use datafusion::logical_expr::Expr;
 use millpond::collections::SortedMap;
+use millpond::extend::guard;
 use millpond::{DStream, State};
-use millpond_connector::guard;
 use serde::Serialize;
 
 use super::{Facts, Flow, Lowering};

@@ -8,9 +8,9 @@ use datafusion::arrow::util::display::array_value_to_string;
 use datafusion::common::{exec_err, plan_err};
 use datafusion::error::Result;
 use millpond::event::{self, EventStream, Windowed};
+use millpond::extend::codec;
+use millpond::extend::hash;
 use millpond::milliseconds;
-use millpond_connector::codec;
-use millpond_state::hash;
 use serde::Serialize;
 use serde_json::Value as Json;
 

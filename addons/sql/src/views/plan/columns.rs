@@ -8,7 +8,7 @@ use datafusion::common::tree_node::{TreeNode, TreeNodeRecursion};
 use datafusion::common::{Column, DFSchema, ScalarValue};
 use datafusion::error::Result;
 use datafusion::logical_expr::{Expr, ExprSchemable};
-use millpond_state::hash;
+use millpond::extend::hash;
 use serde::Serialize;
 
 use crate::views::arrays;

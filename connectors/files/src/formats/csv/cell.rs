@@ -33,45 +33,44 @@ pub(super) enum Wanted {
 }
 
 /// The errors of its methods say why the cell has no such value.
-#[doc(hidden)]
 #[derive(Clone, Copy, Debug)]
 pub struct Cell<'a> {
+    /// The column that it is in.
     pub column: &'a Column,
+    /// Its text, without quotes.
     pub text: &'a str,
     pub(super) notation: &'a Notation<'a>,
 }
 
 impl<'a> Cell<'a> {
-    #[doc(hidden)]
+    /// Returns whether it has nothing but spaces.
     #[inline]
     pub fn is_blank(self) -> bool {
         self.text.trim_start().is_empty() || self.is_missing()
     }
 
-    #[doc(hidden)]
+    /// Returns whether it stands for no value.
     #[inline]
     pub fn is_missing(self) -> bool {
         self.text.is_empty() || self.notation.csv.missing_values.iter().any(|text| text == self.text.trim())
     }
 
-    #[doc(hidden)]
+    /// Returns the separator of its file.
     pub fn separator(self) -> u8 {
         self.notation.separator
     }
 
     /// Whether a setting or the separator suggests that numbers may have commas.
-    #[doc(hidden)]
     pub fn has_local_numbers(self) -> bool {
         self.notation.csv.decimal_mark.is_some() || self.notation.separator != b','
     }
 
-    #[doc(hidden)]
+    /// Returns whether the program has set the order of day and month.
     pub fn has_local_dates(self) -> bool {
         self.notation.csv.date_order.is_some() || !self.notation.csv.date_formats.is_empty()
     }
 
     /// Returns the reason why the row is malformed. It does not quote the cell.
-    #[doc(hidden)]
     #[cold]
     pub fn refuse(self, why: impl Display) -> String {
         let name = &self.column.name;
@@ -83,7 +82,7 @@ impl<'a> Cell<'a> {
         format!("column `{name}`: {why}{advice}")
     }
 
-    #[doc(hidden)]
+    /// Reads it as true or false.
     pub fn boolean(self) -> Result<bool, &'static str> {
         let is_any = |words: [&str; 5]| words.iter().any(|word| self.text.trim().eq_ignore_ascii_case(word));
         let is_true = is_any(["true", "yes", "1", "t", "y"]);
@@ -91,14 +90,12 @@ impl<'a> Cell<'a> {
     }
 
     /// Returns a number with a decimal point and without thousands marks. Other text is left for its parser to refuse.
-    #[doc(hidden)]
     #[inline]
     pub fn number(self) -> Result<Cow<'a, str>, &'static str> {
         self.number_or_text().or_else(|why| self.with_comma().ok_or(why))
     }
 
     /// Like [`number`](Self::number), for a field that may also take `1,5` as a text. A decimal comma then needs its setting.
-    #[doc(hidden)]
     #[inline]
     pub fn number_or_text(self) -> Result<Cow<'a, str>, &'static str> {
         // Spreadsheets write semicolons where the comma is the decimal mark, so `1.250` may be in the thousands there.
@@ -111,7 +108,6 @@ impl<'a> Cell<'a> {
     }
 
     /// Like [`number`](Self::number), for the parsers of decimals, which skip underscores.
-    #[doc(hidden)]
     pub fn decimal(self) -> Result<Cow<'a, str>, &'static str> {
         let has_underscores = self.text.contains('_') && self.text.trim().replace('_', "").parse::<f64>().is_ok();
         if has_underscores && !self.notation.legacy.files.ignores_underscores {
@@ -150,7 +146,6 @@ impl<'a> Cell<'a> {
     }
 
     /// Returns the digits of a whole number, which may be written as `12.0`.
-    #[doc(hidden)]
     pub fn integer(self) -> Result<String, &'static str> {
         let number = self.number_with_marks(false).or_else(|why| self.with_comma().ok_or(why))?;
         let (whole, fraction) = number.split_once('.').unwrap_or((&number, ""));

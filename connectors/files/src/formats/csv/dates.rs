@@ -12,7 +12,6 @@ const MONTHS: &str = "january february march april may june july august septembe
 
 impl<'a> Cell<'a> {
     /// Returns a date, and the time after it, in the form of ISO 8601. Other text is left for its parser to refuse.
-    #[doc(hidden)]
     pub fn date(self) -> Result<Cow<'a, str>, &'static str> {
         let (text, patterns) = (self.text.trim(), &self.notation.csv.date_formats);
         if let Some(date) = patterns.iter().find_map(|pattern| by_pattern(text, pattern)) {
@@ -60,7 +59,6 @@ impl<'a> Cell<'a> {
     }
 
     /// Like [`date`](Self::date), without a time of midnight.
-    #[doc(hidden)]
     pub fn day(self) -> Result<Cow<'a, str>, &'static str> {
         let date = self.date()?;
         let is_midnight =

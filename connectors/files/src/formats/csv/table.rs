@@ -13,8 +13,8 @@ use super::split::Splitter;
 use crate::formats::encoding::{ADVICE, Encoding, Units};
 
 /// Makes records of rows. Python and SQL implement it, because they know their types only at run time.
-#[doc(hidden)]
 pub trait DecodeRow: Send + Sync + 'static {
+    /// The type of the records.
     type Item: Send + 'static;
 
     /// Returns the names of the fields, or none if a record takes all columns.
@@ -29,20 +29,22 @@ pub trait DecodeRow: Send + Sync + 'static {
     fn decode_row(&self, row: Result<Row<'_>, String>, record: &RecordRef<'_>) -> Result<Self::Item, String>;
 }
 
-#[doc(hidden)]
+/// A column of a CSV file.
 #[derive(Debug)]
 pub struct Column {
     /// The name of its field, or else that in the header, or else `column_3`.
     pub name: String,
     /// The index of its field.
     pub field: Option<usize>,
+    /// The header has a name for it.
     pub is_named: bool,
     pub(super) wanted: OnceCell<Wanted>,
 }
 
-#[doc(hidden)]
+/// A row of a CSV file.
 #[derive(Clone, Copy, Debug)]
 pub struct Row<'a> {
+    /// The columns of its file.
     pub columns: &'a [Column],
     text: &'a str,
     cells: &'a [Range<usize>],
@@ -52,13 +54,12 @@ pub struct Row<'a> {
 
 impl<'a> Row<'a> {
     /// Returns the cells, without empty ones in columns that have no name.
-    #[doc(hidden)]
     #[inline]
     pub fn cells(self) -> impl Iterator<Item = Cell<'a>> {
         std::iter::successors(self.next_place(0), move |at| self.next_place(at + 1)).filter_map(move |at| self.cell(at))
     }
 
-    #[doc(hidden)]
+    /// Returns the cells of all columns.
     #[inline]
     pub fn all_cells(self) -> impl Iterator<Item = Cell<'a>> {
         (0..self.columns.len()).map_while(move |at| self.cell(at))
@@ -81,7 +82,6 @@ impl<'a> Row<'a> {
     }
 
     /// Returns the reason for a field that has no column.
-    #[doc(hidden)]
     pub fn lacks(self, field: &str) -> String {
         let names = self.columns.iter().map(|column| &*column.name).collect::<Vec<_>>().join(", ");
         let lack = format!(

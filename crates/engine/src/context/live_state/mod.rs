@@ -18,15 +18,15 @@ use crossbeam_channel::Sender;
 use millpond_state::KeyBytes;
 use serde::Serialize;
 
+use crate::inspect;
 use crate::threads::reply::Reply;
 pub(crate) use asked::Queue;
 use asked::{Answer, Asked, too_late};
-pub use future::{Get, GetMany};
 pub(crate) use future::Step;
+pub use future::{Get, GetMany};
+use millpond_connector::codec;
 pub(crate) use scan::Each;
 pub use scan::Scan;
-use crate::inspect;
-use millpond_connector::codec;
 
 use crate::compute::rdd::{Key, Value};
 use crate::observe::status::Status;
@@ -228,7 +228,10 @@ impl<K: Key, V: Value> TaskState<K, V> {
         }
     }
 
-    pub(crate) fn get_many_async<'q, Q: Serialize + ?Sized + 'q>(&self, keys: impl IntoIterator<Item = &'q Q>) -> GetMany<V>
+    pub(crate) fn get_many_async<'q, Q: Serialize + ?Sized + 'q>(
+        &self,
+        keys: impl IntoIterator<Item = &'q Q>,
+    ) -> GetMany<V>
     where
         K: Borrow<Q>,
     {

@@ -1,15 +1,10 @@
 //! Reads all keys of an operator from the newest checkpoint.
 
 use std::fmt;
-use std::path::Path;
 use std::sync::Arc;
-
-use millpond_connector::codec;
 
 use super::AsOf;
 use crate::compute::rdd::{Key, Value};
-use crate::inspect;
-use crate::operators::state::ReadState;
 use millpond_connector::error::Result;
 use millpond_connector::time::BatchTime;
 

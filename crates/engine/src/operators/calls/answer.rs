@@ -15,10 +15,11 @@ use millpond_connector::time::BatchTime;
 use super::effects::{read_entries, write_entries};
 use super::replies::{Answered, Replies};
 use super::settings::changed_type;
-use super::{AfterCommit, Fetch, Outside, each_batch};
+use super::{AfterCommit, CallBook, Fetch, each_batch};
 use crate::compute::answers::Kind;
 use crate::compute::rdd::{Rdd, Value};
 use crate::graph::Graph;
+use crate::graph::input_rules::GraphInputRules;
 use crate::graph::run::BatchRun;
 use crate::graph::stream::DStream;
 use crate::operators::output::stand_in::StandIn;
@@ -176,7 +177,7 @@ impl Graph<'_> {
 struct Answers<A> {
     name: Arc<str>,
     ids: Arc<Repeated>,
-    outside: Arc<Outside>,
+    outside: Arc<CallBook>,
     codec: Codec<A>,
 }
 

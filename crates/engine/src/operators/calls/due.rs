@@ -11,7 +11,7 @@ use millpond_connector::source::MalformedRecord;
 use serde::Serialize;
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
-use super::Outside;
+use super::CallBook;
 use crate::compute::exec::Watch;
 use crate::compute::rdd::{Key, Probe, RddEnv, Skipped, Strand};
 use crate::graph::Graph;
@@ -27,7 +27,7 @@ pub(crate) fn json(value: &impl Serialize) -> Json {
 /// The due calls of one operator.
 #[derive(Clone)]
 pub(crate) struct DueCalls {
-    pub(crate) outside: Arc<Outside>,
+    pub(crate) outside: Arc<CallBook>,
     operator: Arc<str>,
     part: Arc<str>,
     show_key: fn(&[u8]) -> Json,

@@ -19,7 +19,7 @@ use super::settings::{
     Call, CallFailed, Calls, Job, Request, Sender, Signals, changed_type, decode_result, encode_failure, excusable,
     jobs,
 };
-use super::{AfterCommit, DueCalls, Outside, each_batch, json};
+use super::{AfterCommit, CallBook, DueCalls, each_batch, json};
 use crate::compute::answers::{Answers, Kind};
 use crate::compute::rdd::{Key, Rdd, RddEnv, Skipped, Value};
 use crate::graph::ANY_SLIDE;
@@ -100,7 +100,7 @@ struct Effects<K, R: Value> {
     name: Arc<str>,
     keyed: Arc<KeyedState<K, Open<R>>>,
     outbox: Arc<Outbox>,
-    outside: Arc<Outside>,
+    outside: Arc<CallBook>,
     job: Box<dyn Fn(Call<K, R>) -> Job + Send + Sync>,
     ids_made: AtomicU64,
     due: DueCalls,
@@ -284,7 +284,7 @@ impl<K: Key + Clone, R: Value> Effects<K, R> {
     }
 }
 
-impl Outside {
+impl CallBook {
     /// Returns the calls that have their outcomes in a batch: the operator, the id and the encoded outcome.
     pub(crate) fn answered_calls(&self, answers: &Answers) -> Vec<(String, String, Vec<u8>)> {
         let mut calls = Vec::new();

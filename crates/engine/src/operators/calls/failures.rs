@@ -8,7 +8,7 @@ use millpond_connector::source::MalformedRecord;
 use millpond_connector::time::BatchTime;
 use serde::Serialize;
 
-use super::{Outside, each_batch};
+use super::{CallBook, each_batch};
 use crate::compute::rdd::{Key, Probe, Rdd, Screen, Skipped, Value};
 use crate::graph::Graph;
 use crate::graph::run::BatchRun;
@@ -108,7 +108,7 @@ fn or_fail<T>(result: Result<T, BoxError>) -> T {
     result.unwrap_or_else(|error| guard::fail(Error::of_function("a function failed", error)))
 }
 
-impl Outside {
+impl CallBook {
     /// Returns what to leave out of a source or a shuffle, if anything.
     pub(crate) fn screen(&self, part: &str, time: BatchTime) -> Result<Option<Screen>> {
         let (skipped, occasion) = (self.skipped(part)?, self.occasion());

@@ -13,7 +13,7 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 
 use super::settings::{CallFailed, Caller, Calls, decode_result, encode_answer, jobs};
-use super::{Outside, each_batch};
+use super::{CallBook, each_batch};
 use crate::compute::answers::Kind;
 use crate::compute::rdd::{Key, Rdd};
 use crate::graph::run::BatchRun;
@@ -154,7 +154,7 @@ type Ask<R> = dyn Fn(Vec<R>, Answered<'_>) -> Result<()> + Send + Sync;
 
 struct LookUp<R> {
     name: Arc<str>,
-    outside: Arc<Outside>,
+    outside: Arc<CallBook>,
     /// Of the answers.
     shape: &'static str,
     ask: Box<Ask<R>>,

@@ -14,7 +14,7 @@ mod effects;
 mod failures;
 mod feed;
 mod look_up;
-mod replies;
+pub(crate) mod replies;
 pub(crate) mod sender;
 pub mod settings;
 
@@ -82,7 +82,7 @@ pub(crate) struct ToSkip {
 
 /// Shared by the driver and the operators of one context.
 #[derive(Default)]
-pub(crate) struct Outside {
+pub(crate) struct CallBook {
     occasion: Mutex<Occasion>,
     pub(crate) signals: Arc<Signals>,
     /// How many failing records of a batch the program takes as dead letters.
@@ -95,7 +95,7 @@ pub(crate) struct Outside {
     pub(crate) written_keys: Mutex<std::collections::HashMap<String, Arc<super::state::ShowKey>>>,
 }
 
-impl Outside {
+impl CallBook {
     pub(crate) fn occasion(&self) -> MutexGuard<'_, Occasion> {
         self.occasion.lock().unwrap_or_else(PoisonError::into_inner)
     }
@@ -227,7 +227,7 @@ impl Graph<'_> {
         self.with_parts(|parts| parts.before_outputs.insert(0, obey));
     }
 
-    pub(crate) fn outside(&self) -> Arc<Outside> {
+    pub(crate) fn outside(&self) -> Arc<CallBook> {
         self.with_program(|parts| parts.calls.outside.clone())
     }
 
@@ -236,7 +236,7 @@ impl Graph<'_> {
     }
 }
 
-impl Outside {
+impl CallBook {
     /// Returns the last choice that a part has made in a batch. If no sink has the batch, `choose` gets that, and may make another.
     pub(crate) fn choice(
         &self,

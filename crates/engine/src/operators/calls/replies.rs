@@ -45,8 +45,34 @@ struct Waiter<A> {
 }
 
 impl<A: Send + 'static> Replies<A> {
+    /// Returns when no waiter has a deadline.
+    fn end_late_waits(&self) {
+        loop {
+            let (mut desk, now, mut late) = (self.lock(), Instant::now(), Vec::new());
+            desk.waiting.retain(|_, waiters| {
+                for waiter in std::mem::take(waiters) {
+                    if waiter.deadline.is_some_and(|at| at <= now) { late.push(waiter) } else { waiters.push(waiter) }
+                }
+                !waiters.is_empty()
+            });
+            let next = desk.waiting.values().flatten().filter_map(|waiter| waiter.deadline).min();
+            desk.timer = next.map(|next| (thread::current(), next));
+            drop(desk);
+            late.iter().for_each(|waiter| waiter.promise.set(Err(too_late())));
+            let Some(next) = next else { return };
+            thread::park_timeout(next.saturating_duration_since(Instant::now()).max(TIMER_STEP));
+        }
+    }
+
+    pub(super) fn lock(&self) -> MutexGuard<'_, Desk<A>> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+/// Methods of `Replies` for extensions.
+#[easy_ext::ext(RepliesByHand)]
+impl<A: Send + 'static> Replies<A> {
     /// Returns the next committed answer for an id. Call it before the request is pushed.
-    #[doc(hidden)]
     pub fn expect(&self, id: &str, timeout: Duration) -> Pending<A> {
         let (mut desk, deadline) = (self.lock(), Instant::now().checked_add(timeout));
         if let Some(why) = &desk.end {
@@ -81,7 +107,6 @@ impl<A: Send + 'static> Replies<A> {
     }
 
     /// In a cluster, returns the answer to a request, and a sender on which to say that its push is acknowledged.
-    #[doc(hidden)]
     pub fn fetch(&self, id: &str, timeout: Duration) -> Option<(Pending<A>, mpsc::Sender<()>)> {
         let remote = self.lock().remote.clone()?;
         let ((pushed, is_pushed), id, since) = (mpsc::channel(), id.to_owned(), Instant::now());
@@ -93,29 +118,6 @@ impl<A: Send + 'static> Replies<A> {
                 .ok_or_else(|| no_answer(&id))
         });
         Some((answer, pushed))
-    }
-
-    /// Returns when no waiter has a deadline.
-    fn end_late_waits(&self) {
-        loop {
-            let (mut desk, now, mut late) = (self.lock(), Instant::now(), Vec::new());
-            desk.waiting.retain(|_, waiters| {
-                for waiter in std::mem::take(waiters) {
-                    if waiter.deadline.is_some_and(|at| at <= now) { late.push(waiter) } else { waiters.push(waiter) }
-                }
-                !waiters.is_empty()
-            });
-            let next = desk.waiting.values().flatten().filter_map(|waiter| waiter.deadline).min();
-            desk.timer = next.map(|next| (thread::current(), next));
-            drop(desk);
-            late.iter().for_each(|waiter| waiter.promise.set(Err(too_late())));
-            let Some(next) = next else { return };
-            thread::park_timeout(next.saturating_duration_since(Instant::now()).max(TIMER_STEP));
-        }
-    }
-
-    pub(super) fn lock(&self) -> MutexGuard<'_, Desk<A>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 

@@ -5,6 +5,7 @@ use millpond_connector::time::BatchTime;
 use super::{List, Map};
 use crate::compute::rdd::{Key, Value};
 use crate::graph::stream::DStream;
+use crate::operators::replacements::GraphReplacements;
 
 impl<'g, K: Key + Clone, V: Value> DStream<'g, (K, V)> {
     /// Counts the different values that each key has ever had, exactly. Each batch puts out the counts that it has changed.

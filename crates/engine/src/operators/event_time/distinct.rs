@@ -10,6 +10,7 @@ use super::open_windows::Triggers;
 use super::revised::{Revised, Revisions};
 use super::window::{Extent, Window};
 use crate::compute::rdd::{Key, Value};
+use crate::operators::replacements::GraphReplacements;
 use crate::operators::state::Part;
 
 impl<'g, K: Key, V: Value> Revised<'g, K, V> {

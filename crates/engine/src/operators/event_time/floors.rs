@@ -8,7 +8,7 @@ use millpond_state::StateStore;
 
 use super::keyed::Noted;
 use super::mark::Mark;
-use crate::operators::state::{AnyOperator, Heritage, Share, Stateful};
+use crate::operators::state::{AnyOperator, Rescaled, Share, Stateful};
 
 type Floor = (Share, u64);
 
@@ -78,7 +78,7 @@ impl AnyOperator for Floors {
         self.table.close();
     }
 
-    fn divide(&self, heritage: &Heritage<'_>) -> Result<()> {
+    fn divide(&self, heritage: &Rescaled<'_>) -> Result<()> {
         // Several tasks keep no marks. A single one continues from the watermark, so that silence can advance it.
         let continued = |noted: &mut Noted| {
             let mark = |source: &Arc<str>| (source.to_string(), Mark::at(noted.watermark_ms));

@@ -14,6 +14,7 @@ use super::window::{Extent, Window, Windowed};
 use crate::compute::rdd::{Key, Value};
 use crate::operators::calls::{Show, json};
 use crate::operators::collections::keep_best;
+use crate::operators::replacements::GraphReplacements;
 use crate::operators::state::{Part, Timeline, or_fail};
 
 /// Follows the name of `count_distinct` in that of its second operator.

@@ -9,7 +9,9 @@ use super::EventStream;
 use super::logic::{CallOf, Holds, Rules};
 use super::watermarks::ms;
 use crate::compute::rdd::{Key, Value};
+use crate::graph::key_forms::GraphKeyForms;
 use crate::graph::key_forms::KeyForms;
+use crate::graph::key_forms::StreamKeyForms;
 use crate::operators::calls::{Show, json};
 use crate::operators::state::{Part, Timeline};
 
@@ -73,18 +75,6 @@ impl<'g, K: Key, V: Value> EventStream<'g, (K, V)> {
         self.pairs(name, right, before, after, true)
     }
 
-    /// Like [`DStream::key_forms`](crate::graph::stream::DStream::key_forms).
-    #[doc(hidden)]
-    pub fn key_forms(&self) -> KeyForms {
-        self.records.key_forms(|(_, (key, _))| key)
-    }
-
-    /// Like [`Graph::joins_keys`](crate::graph::Graph::joins_keys), with this stream as the left side.
-    #[doc(hidden)]
-    pub fn joins_keys(&self, place: &str, right: KeyForms) {
-        self.records.graph.joins_keys(place, [self.key_forms(), right]);
-    }
-
     fn pairs<W: Value>(
         self,
         name: &str,
@@ -98,6 +88,20 @@ impl<'g, K: Key, V: Value> EventStream<'g, (K, V)> {
         let rules = Join { before_ms: ms(before), after_ms: ms(after), is_left };
         let held_ms = if is_left { rules.after_ms } else { 0 };
         left.union(right).keyed(name, rules, held_ms)
+    }
+}
+
+/// Methods of `EventStream` for extensions.
+#[easy_ext::ext(EventKeyForms)]
+impl<'g, K: Key, V: Value> EventStream<'g, (K, V)> {
+    /// Like [`DStream::key_forms`](crate::graph::stream::DStream::key_forms).
+    pub fn key_forms(&self) -> KeyForms {
+        self.records.key_forms(|(_, (key, _))| key)
+    }
+
+    /// Like [`Graph::joins_keys`](crate::graph::Graph::joins_keys), with this stream as the left side.
+    pub fn joins_keys(&self, place: &str, right: KeyForms) {
+        self.records.graph.joins_keys(place, [self.key_forms(), right]);
     }
 }
 

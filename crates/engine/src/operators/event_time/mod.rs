@@ -7,14 +7,14 @@
 //! - `mark`: how far a source has come, with `neighbours`, which finds wrong clocks, and `safeguards`, their state
 //! - `time_unit`: finds times that are not in milliseconds
 //! - `inputs`: the watermark of all inputs of an operator
-//! - `keyed`: what the following operators have in common, with `rules`, what each defines, `wiring`, `pass` and `agenda`
+//! - `keyed`: what the following operators have in common, with `logic`, what each defines, `wiring`, `pass` and `agenda`
 //! - `window`: tumbling and sliding windows, with `panes`, their state, `session` and `calendar`
 //! - `revised`, `groups`, `distinct`: windows with several results, with all values or with the different ones, on `open_windows`
 //! - `join`: records of two streams whose times are close to each other
 //! - `order`: records in the order of their times, and without duplicates
 //! - `table_join`: records with the rows of their times
 //! - `with_state`, `collections`: functions with state and timers, or with entries that expire
-//! - `outside`: calls and sinks
+//! - `calls`: calls and sinks
 //! - `shuffle`: records and watermarks between the tasks of a cluster, with `progress`, which combines those of several tasks
 //! - `late`: records that came too late
 
@@ -28,7 +28,7 @@ mod distinct;
 mod floors;
 mod groups;
 mod inputs;
-mod join;
+pub(crate) mod join;
 mod keyed;
 mod late;
 pub(crate) mod logic;
@@ -43,14 +43,14 @@ mod reading;
 mod revised;
 mod safeguards;
 mod schema;
-mod screened;
+pub(crate) mod screened;
 mod session;
 pub(crate) mod shuffle;
 mod table_join;
 mod time_unit;
 mod watermarks;
 mod window;
-mod wiring;
+pub(crate) mod wiring;
 mod with_state;
 
 use std::sync::Arc;
@@ -74,6 +74,7 @@ use crate::compute::rdd::{Compute, Feed, Out, Rdd};
 use crate::graph::run::BatchRun;
 use crate::graph::source::{FromSource, NoInput};
 use crate::graph::stream::DStream;
+use crate::operators::per_batch::keyed::PairPieces;
 use inputs::{InputKind, Origin};
 use late::Lates;
 use millpond_connector::error::{BoxError, Result};
@@ -287,15 +288,6 @@ impl<'g, T: Send + 'static> EventStream<'g, T> {
         self.apply(|records| records.try_map_chunks(move |timed| super::per_batch::keyed::map_seconds(timed, &f)))
     }
 
-    /// Like [`try_map_chunks`](Self::try_map_chunks), with results that come in pieces. For the Python package.
-    #[doc(hidden)]
-    pub fn try_map_pieces<U: Send + 'static, I: Iterator<Item = millpond_connector::Result<Vec<U>>>>(
-        self,
-        f: impl Fn(Vec<T>) -> I + Send + Sync + 'static,
-    ) -> EventStream<'g, U> {
-        self.apply(|records| records.try_map_value_pieces(f))
-    }
-
     /// Like [`map`](EventStream::map), with the time of the record in milliseconds.
     ///
     /// ```
@@ -444,9 +436,20 @@ impl<'g, T: Send + 'static> EventStream<'g, T> {
         let scope = self.records.scope.clone();
         self.records.map(|(_, record)| record).in_scope(scope)
     }
+}
 
-    /// Returns copies of the records without their times. It is public for the Python package.
-    #[doc(hidden)]
+/// Methods of `EventStream` for extensions.
+#[easy_ext::ext(EventPieces)]
+impl<'g, T: Send + 'static> EventStream<'g, T> {
+    /// Like [`try_map_chunks`](Self::try_map_chunks), with results that come in pieces. For the Python package.
+    pub fn try_map_pieces<U: Send + 'static, I: Iterator<Item = millpond_connector::Result<Vec<U>>>>(
+        self,
+        f: impl Fn(Vec<T>) -> I + Send + Sync + 'static,
+    ) -> EventStream<'g, U> {
+        self.apply(|records| records.try_map_value_pieces(f))
+    }
+
+    /// Returns copies of the records without their times.
     pub fn branch(&self) -> DStream<'g, T>
     where
         T: Clone,

@@ -15,6 +15,7 @@ use crate::compute::rdd::{Key, Value};
 use crate::graph::stream::DStream;
 use crate::operators::calls::{Show, json};
 use crate::operators::collections::keep_best;
+use crate::operators::replacements::GraphReplacements;
 use crate::operators::state::Part;
 use crate::operators::tables::MaterializedTable;
 

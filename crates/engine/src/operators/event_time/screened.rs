@@ -9,9 +9,10 @@ use crate::compute::exec::Task;
 use crate::compute::rdd::{Compute, Feed, Out, Rdd};
 use crate::operators::calls::DueCalls;
 
+/// Methods of `EventStream` for extensions.
+#[easy_ext::ext(EventScreened)]
 impl<T: Send + 'static> EventStream<'_, T> {
-    /// Makes each record that was taken from a result of `operator` a dead letter of its own. It is public for SQL.
-    #[doc(hidden)]
+    /// Makes each record that was taken from a result of `operator` a dead letter of its own.
     pub fn screened(self, operator: &str, bytes: fn(&T) -> &[u8]) -> Self {
         let calls = DueCalls::without_keys(&self.records.graph, &Arc::from(operator), "rows");
         self.apply(|records| {

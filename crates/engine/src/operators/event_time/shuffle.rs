@@ -176,13 +176,6 @@ impl<'g, T: Send + 'static> EventStream<'g, T> {
         self.keeping_keys(|records| records.map(f))
     }
 
-    /// Adds steps that change no key. For the Python package.
-    #[doc(hidden)]
-    pub fn keeping_keys<U: Send + 'static>(self, add: impl FnOnce(Self) -> EventStream<'g, U>) -> EventStream<'g, U> {
-        let scope = self.records.scope.clone();
-        add(self).apply(|records| records.in_scope(scope))
-    }
-
     /// Like [`key_by`](EventStream::key_by), for an operator that finds its keys itself. After a shuffle, they must be those of the
     /// shuffle, which only the records can show.
     pub(super) fn key_for<K: Key>(
@@ -206,6 +199,19 @@ impl<'g, T: Send + 'static> EventStream<'g, T> {
             Ok((time_ms, (key, record)))
         };
         self.apply(|records| records.try_map(checked).in_scope(Scope::WholeKeys))
+    }
+}
+
+/// Methods of `EventStream` for extensions.
+#[easy_ext::ext(EventKeepingKeys)]
+impl<'g, T: Send + 'static> EventStream<'g, T> {
+    /// Adds steps that change no key. For the Python package.
+    pub fn keeping_keys<U: Send + 'static>(
+        self,
+        add: impl FnOnce(EventStream<'g, T>) -> EventStream<'g, U>,
+    ) -> EventStream<'g, U> {
+        let scope = self.records.scope.clone();
+        add(self).apply(|records| records.in_scope(scope))
     }
 }
 

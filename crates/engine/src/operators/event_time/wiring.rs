@@ -21,6 +21,7 @@ use crate::graph::Graph;
 use crate::graph::run::BatchRun;
 use crate::graph::scope::Scope;
 use crate::graph::stream::{DStream, Node};
+use crate::operators::replacements::GraphReplacements;
 use crate::operators::state::{Item, KeyedState, PageTable, Row, ShowKey, Stateful, Trees, Types, forgets, whole_rows};
 
 /// Merges records before the exchange, given the operator's name, the codec of its keys and the watermark before the batch.
@@ -267,9 +268,10 @@ impl Graph<'_> {
     }
 }
 
+/// Methods of `EventStream` for extensions.
+#[easy_ext::ext(EventKeyTexts)]
 impl<T> EventStream<'_, T> {
     /// Says how orders write the encoded keys of an operator that follows. It is public for the views of SQL.
-    #[doc(hidden)]
     pub fn writes_keys(&self, operator: &str, show: Arc<ShowKey>) {
         let outside = self.records.graph.outside();
         outside.written_keys.lock().unwrap_or_else(PoisonError::into_inner).insert(operator.into(), show);

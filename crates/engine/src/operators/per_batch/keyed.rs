@@ -5,6 +5,7 @@ use std::sync::Arc;
 use crate::compute::rdd::Key;
 use crate::graph::scope::{Pieces, Scope};
 use crate::graph::stream::{Apply, DStream};
+use crate::operators::per_batch::narrow::StreamPieces;
 use millpond_connector::error::BoxError;
 
 impl<'g, T: Send + 'static> DStream<'g, T> {
@@ -58,16 +59,6 @@ impl<'g, K: Key, V: Send + 'static> DStream<'g, (K, V)> {
         let (f, scope) = (Arc::new(f), self.scope_of_combined("reduce_by_key"));
         let merge = self.has_plain_share().then(|| reducing::<K, _>(f.clone()));
         self.cast().apply_boxed("reduce_by_key", reducing::<K, _>(f)).cast::<(K, V)>().combined(scope, merge)
-    }
-
-    /// Says how the next shuffle merges the values that several tasks have combined for a key. The Python package needs it, because
-    /// its reductions consist of several operators.
-    #[doc(hidden)]
-    pub fn merged_by(mut self, f: impl Fn(V, V) -> V + Send + Sync + 'static) -> Self {
-        if matches!(self.scope, Scope::Partial(_, Pieces::Apart)) {
-            self.merge = Some(reducing::<K, _>(Arc::new(f)).into());
-        }
-        self
     }
 
     /// Returns whether this task has some records of a key, which no operator has combined yet.
@@ -132,23 +123,6 @@ impl<'g, K: Key, V: Send + 'static> DStream<'g, (K, V)> {
         self.try_map_chunks(move |pairs| map_seconds(pairs, &f)).in_scope(scope)
     }
 
-    /// Like [`try_map_pieces`](Self::try_map_pieces), with exactly one result for each value. For the Python package.
-    #[doc(hidden)]
-    pub fn try_map_value_pieces<U: Send + 'static, I: Iterator<Item = millpond_connector::Result<Vec<U>>>>(
-        self,
-        f: impl Fn(Vec<V>) -> I + Send + Sync + 'static,
-    ) -> DStream<'g, (K, U)> {
-        let scope = self.scope.clone();
-        self.try_map_pieces(move |pairs| {
-            let (keys, values): (Vec<K>, Vec<V>) = pairs.into_iter().unzip();
-            let mut keys = keys.into_iter();
-            f(values).map(move |piece| {
-                piece.map(|piece| piece.into_iter().zip(&mut keys).map(|(value, key)| (key, value)).collect())
-            })
-        })
-        .in_scope(scope)
-    }
-
     /// Maps each value to any number of values with the same key.
     ///
     /// ```
@@ -199,6 +173,35 @@ impl<'g, K: Key, V: Send + 'static> DStream<'g, (K, V)> {
             Ok(rdd.combine(label, None, move |v| create(v), move |c, v| add(c, v), move |a, b| merge(a, b)))
         });
         combined.combined(scope, across_tasks)
+    }
+}
+
+/// Methods of `DStream` for extensions.
+#[easy_ext::ext(PairPieces)]
+impl<'g, K: Key, V: Send + 'static> DStream<'g, (K, V)> {
+    /// Says how the next shuffle merges the values that several tasks have combined for a key. The Python package needs it, because
+    /// its reductions consist of several operators.
+    pub fn merged_by(mut self, f: impl Fn(V, V) -> V + Send + Sync + 'static) -> Self {
+        if matches!(self.scope, Scope::Partial(_, Pieces::Apart)) {
+            self.merge = Some(reducing::<K, _>(Arc::new(f)).into());
+        }
+        self
+    }
+
+    /// Like [`try_map_pieces`](Self::try_map_pieces), with exactly one result for each value. For the Python package.
+    pub fn try_map_value_pieces<U: Send + 'static, I: Iterator<Item = millpond_connector::Result<Vec<U>>>>(
+        self,
+        f: impl Fn(Vec<V>) -> I + Send + Sync + 'static,
+    ) -> DStream<'g, (K, U)> {
+        let scope = self.scope.clone();
+        self.try_map_pieces(move |pairs| {
+            let (keys, values): (Vec<K>, Vec<V>) = pairs.into_iter().unzip();
+            let mut keys = keys.into_iter();
+            f(values).map(move |piece| {
+                piece.map(|piece| piece.into_iter().zip(&mut keys).map(|(value, key)| (key, value)).collect())
+            })
+        })
+        .in_scope(scope)
     }
 }
 

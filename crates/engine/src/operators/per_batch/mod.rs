@@ -1,4 +1,4 @@
-//! TODO
+//! Operators without state. Most apply the operator of the same name to the `Rdd` of each batch.
 
 pub(crate) mod join;
 pub(crate) mod keyed;

@@ -42,18 +42,6 @@ impl<'g, T: Send + 'static> DStream<'g, T> {
         self.cast().map_any("try_map", try_mapping(move |record| f(record).map_err(failed))).cast()
     }
 
-    /// Like [`try_map`](Self::try_map), for runs of neighbouring records that weigh about `limit` together. It is public for SQL.
-    #[doc(hidden)]
-    pub fn try_map_runs<U: Send + 'static>(
-        self,
-        (weigh, limit): (fn(&T) -> usize, usize),
-        f: impl Fn(Vec<T>) -> Result<U> + Send + Sync + 'static,
-    ) -> DStream<'g, U> {
-        let merge = Merge { weigh, limit, merge: Box::new(move |run| f(run).map_err(failed)) };
-        let (merge, scope) = (Arc::new(merge), self.scope.with_new_keys());
-        self.apply("try_map", move |rdd, label, _| Ok(rdd.merge_runs(label, merge.clone()))).in_scope(scope)
-    }
-
     /// Any number of records for each.
     ///
     /// ```
@@ -224,31 +212,6 @@ impl<'g, T: Send + 'static> DStream<'g, T> {
         self.try_map_pieces(move |chunk| std::iter::once(f(chunk)))
     }
 
-    /// Like [`try_map_chunks`](Self::try_map_chunks), with results that come in pieces. For the Python package.
-    #[doc(hidden)]
-    pub fn try_map_pieces<U: Send + 'static, E: Into<BoxError>, I: Iterator<Item = Result<Vec<U>, E>>>(
-        self,
-        f: impl Fn(Vec<T>) -> I + Send + Sync + 'static,
-    ) -> DStream<'g, U> {
-        let (f, source) = (Arc::new(f), self.source);
-        let mapped = self.apply("try_map_chunks", move |rdd, label, _| {
-            let (f, own) = (f.clone(), label.clone());
-            Ok(rdd.narrow_in_task(label, move |chunk, task, out| {
-                let mut pieces = f(chunk);
-                while let Some(piece) = pieces.next() {
-                    in_chunks(piece.map_err(failed)?, out)?;
-                    if pieces.size_hint().1 != Some(0) {
-                        task.enter(&own);
-                        task.watch().go_on()?;
-                    }
-                }
-                Ok(())
-            }))
-        });
-        // It can be the decoder of a source, and `event_time` can follow.
-        DStream { source, ..mapped }
-    }
-
     /// Reduces the number of partitions of each batch to at most `partitions` (at least one), without a shuffle.
     ///
     /// ```
@@ -346,7 +309,7 @@ impl<'g, T: Send + 'static> DStream<'g, T> {
     /// # }
     /// ```
     pub fn count(self) -> DStream<'g, u64> {
-        self.graph.with_parts(|parts| (parts.needs_every_batch, parts.cadence.sees_empty) = (true, true));
+        self.graph.with_parts(|parts| (parts.needs_every_batch, parts.batch_needs.sees_empty) = (true, true));
         let scope = self.scope_of_total("count");
         let count = self.apply("count", |rdd, label, _| {
             let counts = rdd.narrow(label, |chunk, out| out(vec![chunk.len() as u64]));
@@ -372,6 +335,45 @@ impl<'g, T: Send + 'static> DStream<'g, T> {
             Ok(partial.gather().map_partitions_labelled(label, move |records| records.reduce(|a, b| all(a, b))))
         });
         reduced.in_scope(scope)
+    }
+}
+
+/// Methods of `DStream` for extensions.
+#[easy_ext::ext(StreamPieces)]
+impl<'g, T: Send + 'static> DStream<'g, T> {
+    /// Like [`try_map`](Self::try_map), for runs of neighbouring records that weigh about `limit` together.
+    pub fn try_map_runs<U: Send + 'static>(
+        self,
+        (weigh, limit): (fn(&T) -> usize, usize),
+        f: impl Fn(Vec<T>) -> Result<U> + Send + Sync + 'static,
+    ) -> DStream<'g, U> {
+        let merge = Merge { weigh, limit, merge: Box::new(move |run| f(run).map_err(failed)) };
+        let (merge, scope) = (Arc::new(merge), self.scope.with_new_keys());
+        self.apply("try_map", move |rdd, label, _| Ok(rdd.merge_runs(label, merge.clone()))).in_scope(scope)
+    }
+
+    /// Like [`try_map_chunks`](Self::try_map_chunks), with results that come in pieces. For the Python package.
+    pub fn try_map_pieces<U: Send + 'static, E: Into<BoxError>, I: Iterator<Item = Result<Vec<U>, E>>>(
+        self,
+        f: impl Fn(Vec<T>) -> I + Send + Sync + 'static,
+    ) -> DStream<'g, U> {
+        let (f, source) = (Arc::new(f), self.source);
+        let mapped = self.apply("try_map_chunks", move |rdd, label, _| {
+            let (f, own) = (f.clone(), label.clone());
+            Ok(rdd.narrow_in_task(label, move |chunk, task, out| {
+                let mut pieces = f(chunk);
+                while let Some(piece) = pieces.next() {
+                    in_chunks(piece.map_err(failed)?, out)?;
+                    if pieces.size_hint().1 != Some(0) {
+                        task.enter(&own);
+                        task.watch().go_on()?;
+                    }
+                }
+                Ok(())
+            }))
+        });
+        // It can be the decoder of a source, and `event_time` can follow.
+        DStream { source, ..mapped }
     }
 }
 

@@ -1,7 +1,7 @@
-//! Keeps the bounds of batches across shuffles (docs/decisions/clusters.md, "A batch arrives whole").
+//! Moves records between the tasks of a cluster, and keeps the bounds of their batches (docs/decisions/clusters.md, "A batch arrives whole").
 //!
 //! - `label`: the task and the batch of a shuffled record
-//! - `links`: which shuffles wait for all tasks, and which have rounds
+//! - `operator`: `shuffle` and `gather`; `inbox`: what has arrived and is not delivered yet
 //! - `ledger`: which batches are complete
 //! - `receive`, `send`: the two ends of the shuffles in a batch
 //! - `streams`: what operators declare

@@ -106,13 +106,6 @@ impl<'g, T: Serialize + DeserializeOwned + Send + 'static> DStream<'g, T> {
         if retracts { records } else { records.screened(name) }.in_scope(Scope::Gathered)
     }
 
-    /// Says whether later records can take earlier ones back. If so, none becomes a dead letter in a [`gather`](Self::gather) that
-    /// directly follows. It is public for SQL.
-    #[doc(hidden)]
-    pub fn retracting(self, retracts: bool) -> Self {
-        DStream { retracts, ..self }
-    }
-
     /// Writes each batch to a sink, and then `trailer`, which is computed after all records.
     pub(crate) fn sink_with_trailer<U: Send + 'static>(
         self,
@@ -127,6 +120,16 @@ impl<'g, T: Serialize + DeserializeOwned + Send + 'static> DStream<'g, T> {
         let records = sink_output((name.clone(), number), self.node(), encode);
         let trailer = sink_output((name, number), trailer, encode_trailer);
         self.graph.add_output(Box::new(WithTrailer { records, trailer }));
+    }
+}
+
+/// Methods of `DStream` for extensions.
+#[easy_ext::ext(Retractions)]
+impl<'g, T: Serialize + DeserializeOwned + Send + 'static> DStream<'g, T> {
+    /// Says whether later records can take earlier ones back. If so, none becomes a dead letter in a [`gather`](Self::gather) that
+    /// directly follows.
+    pub fn retracting(self, retracts: bool) -> Self {
+        DStream { retracts, ..self }
     }
 }
 

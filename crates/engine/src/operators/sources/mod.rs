@@ -6,7 +6,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, OnceLock};
 
 use self::repeated::Repeated;
-use super::calls::Outside;
+use super::calls::CallBook;
 use crate::compute::rdd::{AnyRdd, Rdd, Refused, Screen, SourceRdd, Untyped};
 use crate::graph::Graph;
 use crate::graph::erased_source::{Erased, Typed};
@@ -58,7 +58,7 @@ struct SourceNode {
     /// The memo of its malformed records, if the program reads them.
     refused: Arc<OnceLock<usize>>,
     has_table: Arc<AtomicBool>,
-    outside: Arc<Outside>,
+    outside: Arc<CallBook>,
     can_skip: bool,
 }
 

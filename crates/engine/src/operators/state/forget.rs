@@ -14,7 +14,7 @@ use super::{PageTable, Timeline, TimerRow, Trees};
 use crate::compute::exec::Effect;
 use crate::compute::rdd::{Key, RddEnv, Skipped, Value};
 use crate::graph::Graph;
-use crate::operators::calls::{Outside, ToSkip, each_batch, json, letter};
+use crate::operators::calls::{CallBook, ToSkip, each_batch, json, letter};
 
 /// Follows the name of an operator where the answers of a batch record a dropped state.
 pub(crate) const FORGOTTEN: &str = "/forgotten";
@@ -101,7 +101,7 @@ fn names(given: &str, key: &Json) -> bool {
 }
 
 fn record(
-    outside: &Outside,
+    outside: &CallBook,
     order: &ToSkip,
     operator: &Arc<str>,
     env: &RddEnv,

@@ -190,11 +190,14 @@ impl<'g, S: Value + Sync> GlobalState<'g, S> {
         self.visible = Arc::new(move |run| changed(run)?.map_or_else(|| before(run), Ok));
         self
     }
+}
 
+/// Methods of `GlobalState` for extensions.
+#[easy_ext::ext(ReplicatedState)]
+impl<'g, S: Value + Sync> GlobalState<'g, S> {
     /// Declares that all tasks compute the same value, from a source for every task that nothing else reads. A rescale then gives each
     /// task the value and the position of the first, and copies the files with this prefix. `retired` is its source outside of a
     /// cluster. It is public for deployed models.
-    #[doc(hidden)]
     pub fn replicated(self, source: &str, retired: &str, file_prefix: &str) -> Self {
         self.stream.graph.with_program(|parts| {
             parts.state.replicated.extend([self.stream.label.clone(), source.into()]);
@@ -252,18 +255,10 @@ pub struct BatchRecords<T> {
     kept: Option<Arc<Vec<Chunks<T>>>>,
     env: Arc<RddEnv>,
     label: Arc<str>,
-    outside: Arc<crate::operators::calls::Outside>,
+    outside: Arc<crate::operators::calls::CallBook>,
 }
 
 impl<T: Send + 'static> BatchRecords<T> {
-    /// Returns what the program has chosen for this batch, which its next attempt gets again.
-    /// `choose` gets the choice of an earlier attempt, and false if a reader of state may have seen
-    /// the batch.
-    #[doc(hidden)]
-    pub fn choice(&self, choose: impl FnOnce(Option<&[u8]>, bool) -> Option<Vec<u8>>) -> Result<Option<Vec<u8>>> {
-        Ok(self.outside.choice(&self.label, self.env.batch, choose)?.map(Vec::from))
-    }
-
     /// Computes the records and keeps them in memory, so that you can fold them more than once. Does nothing after a fold.
     ///
     /// ```
@@ -324,6 +319,17 @@ impl<T: Send + 'static> BatchRecords<T> {
             chunks.iter().for_each(|chunk| add(&mut folded, chunk));
             Ok(folded)
         })
+    }
+}
+
+/// Methods of `BatchRecords` for extensions.
+#[easy_ext::ext(BatchChoice)]
+impl<T: Send + 'static> BatchRecords<T> {
+    /// Returns what the program has chosen for this batch, which its next attempt gets again.
+    /// `choose` gets the choice of an earlier attempt, and false if a reader of state may have seen
+    /// the batch.
+    pub fn choice(&self, choose: impl FnOnce(Option<&[u8]>, bool) -> Option<Vec<u8>>) -> Result<Option<Vec<u8>>> {
+        Ok(self.outside.choice(&self.label, self.env.batch, choose)?.map(Vec::from))
     }
 }
 

@@ -384,7 +384,7 @@ impl<K: Key, S: Value> AnyOperator for KeyedState<K, S> {
         Some(&self.types)
     }
 
-    fn divide(&self, heritage: &super::Heritage<'_>) -> Result<()> {
+    fn divide(&self, heritage: &super::Rescaled<'_>) -> Result<()> {
         self.times.divide(heritage)
     }
 

@@ -1,4 +1,14 @@
-//! The parts that all stateful operators share: access to the state store, and the task that locks a partition.
+//! State for each key, and what all operators with state share.
+//!
+//! An operator is described once, and opens its tables at each start and after each recovery ([`AnyOperator`]). In a batch, records
+//! move to the partition of their key. Its task locks that partition, calls the program's function, and stages the changed rows, which
+//! count only if the task succeeds.
+//!
+//! - `batch` adds such an operator to a graph, and `keyed` is its state. `update` and `map_with_state` are built on both.
+//! - `by_batch` has one call for a whole batch, and `global` one value for a whole stream.
+//! - `migrations` and `schema` change stored types, `initial` gives first states, and `rescale` divides rows among new tasks.
+//! - `reads` and `snapshots` show the state, and `forget` drops a key.
+//! - `times`, `timeline` and `pages` are the further rows of a key: its deadlines, and sequences too long for one row.
 
 mod batch;
 pub(crate) mod by_batch;
@@ -36,7 +46,7 @@ use millpond_connector::error::{Error, ErrorKind, Result};
 
 use crate::graph::stream::DStream;
 
-pub(crate) use self::rescale::{Heritage, Parent, Rows, Share};
+pub(crate) use self::rescale::{Parent, Rescaled, Rows, Share};
 pub(crate) use crate::graph::key_types::KeyType;
 pub(crate) use batch::KeyedBatch;
 pub(crate) use forget::{FORGOTTEN, IsDropped, ShowKey, forgets, whole_rows};
@@ -66,7 +76,7 @@ pub(crate) trait AnyOperator: Send + Sync {
         None
     }
     /// Adapts the rows that are stored by partition to a task that has inherited them. `is_own` accepts the hashes of its keys.
-    fn divide(&self, _: &Heritage<'_>) -> Result<()> {
+    fn divide(&self, _: &Rescaled<'_>) -> Result<()> {
         Ok(())
     }
     /// Sets a timeout. Returns the reason if the operator cannot have one.
@@ -285,7 +295,7 @@ impl<V: Value> AnyOperator for Stateful<V> {
         self.set(None);
     }
 
-    fn divide(&self, heritage: &Heritage<'_>) -> Result<()> {
+    fn divide(&self, heritage: &Rescaled<'_>) -> Result<()> {
         self.divide.get().filter(|_| self.is_in(heritage.store)).map_or(Ok(()), |divide| divide(self, heritage))
     }
 

@@ -47,7 +47,7 @@ pub(crate) struct Parent<'a> {
     pub(crate) reader: Option<&'a StateReader>,
 }
 
-pub(crate) struct Heritage<'a> {
+pub(crate) struct Rescaled<'a> {
     pub(crate) store: &'a StateStore,
     pub(crate) share: Share,
     /// The batch after which the new task begins, and the time from which it counts slides.
@@ -58,7 +58,7 @@ pub(crate) struct Heritage<'a> {
     pub(crate) partitions: Vec<(Range<u16>, Vec<Parent<'a>>)>,
 }
 
-impl Heritage<'_> {
+impl Rescaled<'_> {
     pub(crate) fn merges(&self) -> bool {
         self.partitions.iter().any(|(_, parents)| parents.len() > 1)
     }
@@ -66,12 +66,12 @@ impl Heritage<'_> {
 
 /// Rows by their encoded keys.
 pub(crate) type Rows<V> = Vec<(Vec<u8>, V)>;
-pub(crate) type Divide<V> = Box<dyn Fn(&Stateful<V>, &Heritage<'_>) -> Result<()> + Send + Sync>;
+pub(crate) type Divide<V> = Box<dyn Fn(&Stateful<V>, &Rescaled<'_>) -> Result<()> + Send + Sync>;
 type Merge<'a, V> = &'a mut dyn FnMut(&PartitionKeys, Vec<(&Parent<'_>, Rows<V>)>) -> Result<Rows<V>>;
 
 impl<V: Value> Stateful<V> {
     /// Replaces the rows of each partition, in order, by what `merge` makes of those of its parents.
-    pub(crate) fn rebuild(&self, heritage: &Heritage<'_>, merge: Merge<'_, V>) -> Result<()> {
+    pub(crate) fn rebuild(&self, heritage: &Rescaled<'_>, merge: Merge<'_, V>) -> Result<()> {
         self.open(heritage.store)?;
         let (operator, salts) = (self.operator()?, Arc::default());
         self.close();
@@ -103,7 +103,7 @@ impl<V: Value> Stateful<V> {
     }
 
     /// Changes all inherited rows.
-    pub(crate) fn change_inherited(&self, heritage: &Heritage<'_>, change: &dyn Fn(&mut V)) -> Result<()> {
+    pub(crate) fn change_inherited(&self, heritage: &Rescaled<'_>, change: &dyn Fn(&mut V)) -> Result<()> {
         self.open(heritage.store)?;
         let operator = self.operator()?;
         self.close();

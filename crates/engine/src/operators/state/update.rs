@@ -1,6 +1,8 @@
 //! `update_state_by_key`: one call per key and batch, with the key's state and all its new values.
 
 use crate::compute::exec::blame::for_key;
+use crate::operators::replacements::GraphReplacements;
+use crate::operators::state::updates::InterruptibleValues;
 use millpond_connector::codec;
 use millpond_connector::remedy::Term;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -193,16 +195,6 @@ impl<'g, K: Key, V: Send + 'static> DStream<'g, (K, V)> {
         })
     }
 
-    /// For the Python package.
-    #[doc(hidden)]
-    pub fn update_chunks_with_removals<S: Value>(
-        self,
-        name: &str,
-        f: impl Fn(BatchTime, Updates<'_, K, V, S>) -> Result<Updated<K, S>> + Send + Sync + 'static,
-    ) -> DStream<'g, (K, Option<S>)> {
-        self.update(name, ACTIVE, Functions { active: Box::new(f), others: None }, Updated::with_removals)
-    }
-
     fn update<S: Value, O: Send + 'static>(
         self,
         name: &str,
@@ -226,6 +218,19 @@ impl<'g, K: Key, V: Send + 'static> DStream<'g, (K, V)> {
             updated.lineage.begins_at(&updated.label);
         }
         updated.in_scope(scope).of_results().replacing()
+    }
+}
+
+/// Methods of `DStream` for extensions.
+#[easy_ext::ext(ChunkUpdates)]
+impl<'g, K: Key, V: Send + 'static> DStream<'g, (K, V)> {
+    /// For the Python package.
+    pub fn update_chunks_with_removals<S: Value>(
+        self,
+        name: &str,
+        f: impl Fn(BatchTime, Updates<'_, K, V, S>) -> Result<Updated<K, S>> + Send + Sync + 'static,
+    ) -> DStream<'g, (K, Option<S>)> {
+        self.update(name, ACTIVE, Functions { active: Box::new(f), others: None }, Updated::with_removals)
     }
 }
 

@@ -36,12 +36,6 @@ impl<V> Values<'_, V> {
         Values { all: &mut [], next: &[], at: END, watch: None, is_interruptible: false }
     }
 
-    /// Lets a stop unwind the loop over the values, which must hold no lock of the user. It is public for the Python package.
-    #[doc(hidden)]
-    pub fn interruptible(self) -> Self {
-        Values { is_interruptible: true, ..self }
-    }
-
     /// Returns the sum of the remaining values. Unlike `Iterator::sum`, it needs no type annotation.
     ///
     /// ```
@@ -71,6 +65,15 @@ impl<V> Values<'_, V> {
     /// ```
     pub fn is_empty(&self) -> bool {
         self.at == END
+    }
+}
+
+/// Methods of `Values` for extensions.
+#[easy_ext::ext(InterruptibleValues)]
+impl<V> Values<'_, V> {
+    /// Lets a stop unwind the loop over the values, which must hold no lock of the user.
+    pub fn interruptible(self) -> Self {
+        Values { is_interruptible: true, ..self }
     }
 }
 

@@ -9,6 +9,7 @@ use millpond_state::KeyBytes;
 use super::groups::{GROUPS, was_never_added};
 use super::{Difference, MaterializedTable, TABLE};
 use crate::compute::rdd::{Key, Value};
+use crate::graph::input_rules::GraphInputRules;
 use crate::graph::stream::DStream;
 use crate::operators::state::or_fail;
 
@@ -123,15 +124,17 @@ impl<'g, K: Key, R: Value> MaterializedTable<'g, K, R> {
         let schemas = self.place.graph.with_program(|parts| parts.tables.schemas.clone());
         schemas.iter().filter(|(table, _)| **table == *name).map(|(_, version)| *version).max()
     }
+}
 
+/// Methods of `MaterializedTable` for extensions.
+#[easy_ext::ext(DerivedTable)]
+impl<'g, K: Key, R: Value> MaterializedTable<'g, K, R> {
     /// Returns the version of the rows, if they have migrations. It is public for the views of SQL.
-    #[doc(hidden)]
     pub fn schema_version(&self) -> Option<u32> {
         self.schema_of(self.state_name())
     }
 
-    /// Notes how this table is made of another one, because its rows fit no other way. It is public for the Python package.
-    #[doc(hidden)]
+    /// Notes how this table is made of another one, because its rows fit no other way.
     pub fn derived(self, kind: &str, from: &str) -> Self {
         let schema = self.schema_of(from);
         let schema = schema.map(|version| format!("schema {version} in ")).unwrap_or_default();

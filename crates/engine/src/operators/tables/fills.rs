@@ -13,7 +13,7 @@ use crate::compute::rdd::{Rdd, RddEnv};
 use crate::graph::fingerprint::{Fingerprint, of_view};
 use crate::graph::run::BatchRun;
 use crate::graph::stream::DStream;
-use crate::operators::calls::{Outside, each_batch};
+use crate::operators::calls::{CallBook, each_batch};
 use crate::operators::program::Program;
 use crate::operators::state::{ADDED, AnyOperator, Stateful};
 
@@ -35,7 +35,7 @@ pub(crate) struct Fill {
     /// Set if the stream has a reader with a name.
     marks: OnceLock<Arc<Stateful<()>>>,
     is_new: AtomicBool,
-    outside: Arc<Outside>,
+    outside: Arc<CallBook>,
     memo: usize,
 }
 
@@ -123,9 +123,10 @@ impl Fill {
     }
 }
 
+/// Methods of `DStream` for extensions.
+#[easy_ext::ext(FirstRecord)]
 impl<T: Clone + Send + Sync + 'static> DStream<'_, T> {
     /// Adds a record to the first batch of the operator that follows. It is public for the views of SQL.
-    #[doc(hidden)]
     pub fn beginning_with(self, record: T) -> Self {
         let fill = Fill::of(&self, self.upstream.first().unwrap_or(&self.label));
         fill.is_new.store(true, Ordering::Relaxed);

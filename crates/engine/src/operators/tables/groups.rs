@@ -9,6 +9,7 @@ use super::{MaterializedTable, Summand};
 use crate::compute::rdd::{Key, Value};
 use crate::graph::stream::DStream;
 use crate::operators::collections::{Collection, Map, SortedMap};
+use crate::operators::tables::derived::DerivedTable;
 
 /// Follows the name of a table in that of the state from which its rows are computed.
 pub(crate) const GROUPS: &str = ".groups";

@@ -14,6 +14,7 @@ use crate::graph::scope::Scope;
 use crate::graph::stream::DStream;
 use crate::operators::calls::each_batch;
 use crate::operators::collections::Map;
+use crate::operators::extend::StreamSlides;
 use crate::operators::state::{FILLED, Stateful, or_fail};
 
 /// Keys with their rows in both tables.
@@ -129,9 +130,12 @@ impl<'g, K: Key, R: Value> MaterializedTable<'g, K, R> {
         let place = self.place.clone().named(&format!("{join}.{side}"), "").without_slide();
         MaterializedTable { place, operator: self.operator.clone(), ..*self }
     }
+}
 
-    /// Notes of which tables this one is the join, because its rows fit no other join. It is public for the Python package.
-    #[doc(hidden)]
+/// Methods of `MaterializedTable` for extensions.
+#[easy_ext::ext(TableJoinParts)]
+impl<'g, K: Key, R: Value> MaterializedTable<'g, K, R> {
+    /// Notes of which tables this one is the join, because its rows fit no other join.
     pub fn joined(self, kind: &str, [left, right]: [&str; 2]) -> Self {
         self.place.graph.add_parameter(
             &self.operator.name,
@@ -141,8 +145,7 @@ impl<'g, K: Key, R: Value> MaterializedTable<'g, K, R> {
         self
     }
 
-    /// Returns the changes for the table `name`. It is public for the Python package.
-    #[doc(hidden)]
+    /// Returns the changes for the table `name`.
     pub fn by_key<W: Value>(&self, name: &str, right: &MaterializedTable<'g, K, W>) -> Both<'g, K, R, W> {
         if self.place.slide_ms != right.place.slide_ms {
             return self.in_each_batch(name, "left").by_key(name, &right.in_each_batch(name, "right"));
@@ -171,8 +174,7 @@ impl<'g, K: Key, R: Value> MaterializedTable<'g, K, R> {
         )
     }
 
-    /// Returns the changes for the table `name`. It is public for the Python package.
-    #[doc(hidden)]
+    /// Returns the changes for the table `name`.
     pub fn by_foreign_key<F: Value, W: Value>(
         &self,
         name: &str,

@@ -7,6 +7,8 @@ use crate::compute::rdd::{Key, Value};
 use crate::graph::Graph;
 use crate::graph::scope::Scope;
 use crate::graph::stream::DStream;
+use crate::operators::tables::TableEdits;
+use crate::operators::tables::versioned::RankedTable;
 use millpond_connector::sink::Mirror;
 use millpond_connector::source::{KeyedChange, Source, TableEdit};
 
@@ -96,9 +98,12 @@ impl<'g, K: Key, R: Value> MaterializedTable<'g, K, R> {
             ),
         }
     }
+}
 
-    /// Returns the records of a mirror: each new row, and each removed one with `true`. It is public for the Python package.
-    #[doc(hidden)]
+/// Methods of `MaterializedTable` for extensions.
+#[easy_ext::ext(MirroredTable)]
+impl<'g, K: Key, R: Value> MaterializedTable<'g, K, R> {
+    /// Returns the records of a mirror: each new row, and each removed one with `true`.
     pub fn mirrored(&self, sink: &str) -> DStream<'g, (K, (R, bool))> {
         self.place.graph.with_program(|parts| parts.tables.mirrors.push(sink.into()));
         let rows = self.differences().flat_map(|(key, difference)| {

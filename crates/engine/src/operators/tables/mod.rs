@@ -8,17 +8,17 @@
 //! - `readers` computes differences and joins from the state and the collected edits
 
 mod batch;
-mod derived;
+pub(crate) mod derived;
 mod edits;
-mod fills;
+pub(crate) mod fills;
 mod groups;
-mod joins;
-mod keyed;
+pub(crate) mod joins;
+pub(crate) mod keyed;
 pub(crate) mod loads;
 mod readers;
 mod sums;
 mod times;
-mod versioned;
+pub(crate) mod versioned;
 
 use std::sync::Arc;
 
@@ -103,9 +103,10 @@ impl<'g, C: TableChange<Row: Value>> DStream<'g, C> {
     }
 }
 
+/// Methods of `MaterializedTable` for extensions.
+#[easy_ext::ext(TableEdits)]
 impl<'g, K: Key, R: Value> MaterializedTable<'g, K, R> {
     /// Makes a table whose rows need not show their key, for the Python package.
-    #[doc(hidden)]
     pub fn of_edits(name: &str, edits: DStream<'g, Stamped<K, R>>, patch: Patch<R>) -> Self {
         let (graph, edits) = (edits.graph(), edits::to_tasks(edits, &format!("{name}.edits")));
         edits.needs_whole_keys(name);
@@ -150,8 +151,7 @@ impl<'g, K: Key, R: Value> MaterializedTable<'g, K, R> {
     }
 
     /// Notes that the table copies one of a source, with its name there if the source has several. The source decides the types of the
-    /// keys, and a new copy replaces all rows. It is public for the Python package.
-    #[doc(hidden)]
+    /// keys, and a new copy replaces all rows.
     pub fn in_source(self, name: Option<String>) -> Self {
         self.place.graph.with_program(|parts| {
             parts.tables.joins[self.number].in_source = name;
@@ -292,9 +292,12 @@ impl<'g, K: Key, R: Value> MaterializedTable<'g, K, R> {
     pub fn hidden(self) -> Self {
         MaterializedTable { place: self.place.hidden(), ..self }
     }
+}
 
+/// Methods of `MaterializedTable` for extensions.
+#[easy_ext::ext(TableKeyForms)]
+impl<'g, K: Key, R: Value> MaterializedTable<'g, K, R> {
     /// Like [`DStream::key_forms`].
-    #[doc(hidden)]
     pub fn key_forms(&self) -> crate::graph::key_forms::KeyForms {
         self.operator.forms.clone()
     }

@@ -48,7 +48,6 @@ pub struct LatestRows<'t, 'g, K, R: Value>(&'t MaterializedTable<'g, K, R>);
 )]
 pub trait RowsForEvents<'g, K, R: Value> {
     /// Returns the table, and whether a join reads its versions.
-    #[doc(hidden)]
     fn rows(&self) -> (&MaterializedTable<'g, K, R>, bool);
 }
 
@@ -135,19 +134,6 @@ impl<'g, K: Key, R: Value> MaterializedTable<'g, K, R> {
         LatestRows(self)
     }
 
-    /// Lets stamps order the changes of a key, unless the source does. It is public for the Python package.
-    #[doc(hidden)]
-    pub fn ranked(self) -> Self {
-        let removals = Stateful::new::<K>(format!("{}{REMOVALS}", self.operator.name).into(), "removals");
-        if !self.has_generations && self.operator.times.removals.set(StoredRemovals(removals.clone())).is_ok() {
-            self.place.graph.add_operator(removals);
-            self.place
-                .graph
-                .schedule(Box::new(|env| Ok((env.batch.as_ms() + 1).next_multiple_of(super::times::SWEEP_MS))));
-        }
-        self
-    }
-
     pub(crate) fn state_name(&self) -> &Arc<str> {
         &self.operator.name
     }
@@ -172,5 +158,21 @@ impl<'g, K: Key, R: Value> MaterializedTable<'g, K, R> {
             Ok(own.map_or(0, |(_, complete_ms)| complete_ms.saturating_sub(delay_ms)))
         });
         Some(History { versions, complete_until, is_ordered: self.has_generations })
+    }
+}
+
+/// Methods of `MaterializedTable` for extensions.
+#[easy_ext::ext(RankedTable)]
+impl<'g, K: Key, R: Value> MaterializedTable<'g, K, R> {
+    /// Lets stamps order the changes of a key, unless the source does.
+    pub fn ranked(self) -> Self {
+        let removals = Stateful::new::<K>(format!("{}{REMOVALS}", self.operator.name).into(), "removals");
+        if !self.has_generations && self.operator.times.removals.set(StoredRemovals(removals.clone())).is_ok() {
+            self.place.graph.add_operator(removals);
+            self.place
+                .graph
+                .schedule(Box::new(|env| Ok((env.batch.as_ms() + 1).next_multiple_of(super::times::SWEEP_MS))));
+        }
+        self
     }
 }

@@ -5,7 +5,7 @@
 //! (`panes`): a restart reads no input again.
 //!
 //! - `run`: how any window takes panes in and puts out
-//! - `inherit`: its panes after a rescale
+//! - `rescale`: its panes after a rescale
 //! - `records`: the window of any records
 //! - `inverse`, `stacks`: the value of each key over a window, with and without an inverse function; `keys` is what both need
 //! - `relatives`: counts, groups and reductions of windows, made of these

@@ -14,7 +14,7 @@ use super::panes::{CHUNK_RECORDS, GROUP_SHIFT};
 use super::rows::{List, Row};
 use super::run::Slide;
 use crate::compute::rdd::{Value, as_type, unboxed};
-use crate::operators::state::{Heritage, Parent, PartitionKeys, Rows, Share, Stateful};
+use crate::operators::state::{Parent, PartitionKeys, Rescaled, Rows, Share, Stateful};
 
 /// A record of any type, so that the maps of a rescale are compiled once.
 pub(super) type AnyRecord = Box<dyn Any>;
@@ -34,7 +34,7 @@ fn last_slide_ms((batch_ms, zero_ms): (u64, u64), slide_ms: u64) -> u64 {
 
 pub(super) fn panes<T: Value, W: Slide<T>>(
     table: &Stateful<Row<T>>,
-    heritage: &Heritage<'_>,
+    heritage: &Rescaled<'_>,
     work: &W,
     slide_ms: u64,
     tumbles: bool,
@@ -69,7 +69,7 @@ fn converted<T, U>(rows: Rows<Row<T>>, convert: fn(T) -> U) -> Rows<Row<U>> {
 
 /// Merges the panes that old tasks have for one partition.
 struct Merge<'a> {
-    heritage: &'a Heritage<'a>,
+    heritage: &'a Rescaled<'a>,
     slide_ms: u64,
     /// The last slide of the new task.
     slid_ms: u64,

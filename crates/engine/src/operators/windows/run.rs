@@ -14,6 +14,7 @@ use crate::compute::exec::{Effect, Task, run_stages};
 use crate::graph::Graph;
 use crate::operators::calls::{Due, DueCalls, json};
 use crate::operators::program::Program;
+use crate::operators::replacements::GraphReplacements;
 use millpond_state::{KeyBytes, Operator, Partition};
 
 use super::panes::{Chunks, Panes, Row, UNGROUPED};
@@ -22,7 +23,7 @@ use crate::graph::lineage::Results;
 use crate::graph::output::{BatchOutputs, Output};
 use crate::graph::run::BatchRun;
 use crate::graph::stream::{DStream, Node};
-use crate::operators::state::{ComputeOnce, Heritage, PartitionKeys, Salts, Stateful, Types};
+use crate::operators::state::{ComputeOnce, PartitionKeys, Rescaled, Salts, Stateful, Types};
 use millpond_connector::codec::KeyCodec;
 use millpond_connector::error::Result;
 
@@ -48,7 +49,7 @@ pub(super) trait Slide<T: Value>: Send + Sync + 'static {
     }
 
     /// Does the same for the rows of its keys.
-    fn settle_keys(&self, _: &Heritage<'_>) -> Result<()> {
+    fn settle_keys(&self, _: &Rescaled<'_>) -> Result<()> {
         Ok(())
     }
 
@@ -405,7 +406,7 @@ impl Graph<'_> {
         self.with_program(|Program { graph, state, calls, .. }| {
             state.windows.push(name.clone());
             calls.delaying.push(name.clone());
-            graph.cadence.is_regular = true;
+            graph.batch_needs.is_regular = true;
             // Before its upstream windows: computing this window also adds their panes, and adding a pane twice would be wrong.
             graph.upkeep.insert(0, upkeep);
             graph.slides_ms.push(slide_ms);

@@ -23,7 +23,7 @@ use super::run::{Slide, StagedKeys, Times};
 use crate::compute::exec::{Effect, Task};
 use crate::compute::rdd::{CombineTable, Key, Out, Value, as_type, combine, encoded};
 use crate::operators::calls::Due;
-use crate::operators::state::{Heritage, Stateful};
+use crate::operators::state::{Rescaled, Stateful};
 use millpond_connector::codec::KeyCodec;
 use millpond_connector::error::Result;
 
@@ -88,7 +88,7 @@ where
         })
     }
 
-    fn settle_keys(&self, heritage: &Heritage<'_>) -> Result<()> {
+    fn settle_keys(&self, heritage: &Rescaled<'_>) -> Result<()> {
         self.keys
             .change_inherited(heritage, &|stacks| stacks.front = self.fold(stacks.front.take(), stacks.back.take()))
     }

@@ -1,6 +1,6 @@
 //! How many records of a source the pipeline manages in one batch, however slow it is.
 //!
-//! [`pace`](super::ramp) fits the batches of a fast backlog to the interval. This limit is wider, but has no floor, and holds for
+//! [`ramp`](super::ramp) fits the batches of a fast backlog to the interval. This limit is wider, but has no floor, and holds for
 //! pushed records and during a stop too.
 
 use std::time::Duration;

@@ -48,7 +48,7 @@ const RESTART_EXTRA: Duration = Duration::from_millis(100);
 
 /// The limits for the next plan.
 #[derive(Debug)]
-pub(crate) struct Pace {
+pub(crate) struct Ramp {
     missed_batches: u64,
     /// What the smallest plans take up to their commit. Fewer batches do not help against it, so they may always take as long again.
     fixed: Duration,
@@ -82,10 +82,10 @@ pub(crate) struct Done {
     pub(crate) took: Duration,
 }
 
-impl Pace {
+impl Ramp {
     /// `saved` is the size of the last batch that an earlier process has saved.
     pub(crate) fn new(batch_interval: Duration, saved: u64) -> Self {
-        Pace {
+        Ramp {
             missed_batches: FIRST_MISSED_BATCHES,
             fixed: Duration::ZERO,
             records: saved.clamp(FIRST_RECORDS, PROVEN_RECORDS),
@@ -103,7 +103,7 @@ impl Pace {
     /// Begins with one round of calls if batches wait for them, because a service can be very slow. A plan has at most `most` records.
     pub(crate) fn with_calls(self, in_flight: Option<u64>, most: Option<u64>) -> Self {
         let least = in_flight.map(|in_flight| in_flight.min(LEAST_RECORDS));
-        Pace {
+        Ramp {
             least: least.unwrap_or(self.least),
             records: least.unwrap_or(self.records),
             most: most.unwrap_or(self.most),
@@ -239,7 +239,7 @@ mod tests {
 
     #[test]
     fn missed_batches_come_in_plans_of_about_the_same_time() {
-        let mut pace = Pace::new(ms(1000), 0);
+        let mut pace = Ramp::new(ms(1000), 0);
         assert_eq!(pace.missed_batches(), 10);
         pace.done(Done { plans: 1, batches: 10, records: 0, took: ms(1) });
         assert_eq!(pace.missed_batches(), 80, "grows eightfold at most");
@@ -252,7 +252,7 @@ mod tests {
     #[test]
     fn slow_commits_do_not_shrink_plans_until_they_lose_against_the_clock() {
         let settled = |commit_ms, batch_ms| {
-            let mut pace = Pace::new(ms(50), 0);
+            let mut pace = Ramp::new(ms(50), 0);
             for _ in 0..30 {
                 let batches = pace.missed_batches();
                 pace.done(Done { plans: 1, batches, records: 0, took: ms(commit_ms + batches * batch_ms) });
@@ -265,7 +265,7 @@ mod tests {
 
     #[test]
     fn a_backlog_comes_in_batches_that_take_an_interval_to_compute() {
-        let mut pace = Pace::new(ms(1000), 0);
+        let mut pace = Ramp::new(ms(1000), 0);
         pace.computed(100_000, ms(500), ms(1000));
         assert_eq!(pace.records(0), 190_900);
         assert_eq!((pace.records(180_000), pace.records(500_000)), (10_900, 1000), "what waits counts");
@@ -279,7 +279,7 @@ mod tests {
 
     #[test]
     fn missed_batches_with_records_are_planned_singly_unless_commits_keep_being_slow() {
-        let mut pace = Pace::new(ms(1000), 0);
+        let mut pace = Ramp::new(ms(1000), 0);
         let covered = [10, 60_000, 59_000, 1400, 1400, 10].map(|took| {
             pace.done(Done { plans: 1, batches: 1, records: 5, took: ms(took) });
             pace.gaining_batches(1000)
@@ -289,7 +289,7 @@ mod tests {
 
     #[test]
     fn one_fast_batch_counts_half() {
-        let mut pace = Pace::new(ms(1000), 0);
+        let mut pace = Ramp::new(ms(1000), 0);
         pace.computed(100_000, ms(1000), ms(1000));
         pace.computed(100_000, ms(500), ms(1000));
         assert_eq!(pace.records, 110_666, "as if it had taken 750 ms");
@@ -297,7 +297,7 @@ mod tests {
 
     #[test]
     fn one_stall_is_soon_forgotten() {
-        let mut pace = Pace::new(ms(1000), 0);
+        let mut pace = Ramp::new(ms(1000), 0);
         pace.computed(83_000, ms(830), ms(1000));
         pace.computed(83_000, ms(10_000), ms(1000));
         pace.computed(10_000, ms(100), ms(1000));
@@ -306,15 +306,15 @@ mod tests {
 
     #[test]
     fn a_start_goes_on_with_what_earlier_processes_have_managed() {
-        let first = |saved| Pace::new(ms(1000), saved).records(0) * 100 / PLANNED_PERCENT;
+        let first = |saved| Ramp::new(ms(1000), saved).records(0) * 100 / PLANNED_PERCENT;
         assert_eq!([0, 60_000, 900_000].map(first), [25_000, 60_000, 100_000]);
     }
 
     #[test]
     fn a_restart_computes_what_is_not_committed_up_to_a_batch_of_the_usual_size() {
-        let mut pace = Pace::new(ms(1000), 0);
+        let mut pace = Ramp::new(ms(1000), 0);
         pace.computed(100_000, ms(800), ms(1000));
-        let restart_ms = |pace: &Pace, plans: &[u64]| pace.restart(plans.iter().copied(), false).as_millis();
+        let restart_ms = |pace: &Ramp, plans: &[u64]| pace.restart(plans.iter().copied(), false).as_millis();
         assert_eq!(restart_ms(&pace, &[50_000, 100_000]), 500);
         assert_eq!(restart_ms(&pace, &[1000, 99_000]), 900);
         assert_eq!(restart_ms(&pace, &[]), 900, "the next batch is not planned yet");
@@ -327,7 +327,7 @@ mod tests {
 
     #[test]
     fn a_slow_sink_gets_smaller_batches() {
-        let mut pace = Pace::new(ms(1000), 0);
+        let mut pace = Ramp::new(ms(1000), 0);
         pace.computed(100_000, ms(1000), ms(1000));
         pace.done(Done { plans: 2, batches: 2, records: 200_000, took: ms(3000) });
         assert_eq!(pace.records(0), 95_450, "it keeps up");
@@ -344,7 +344,7 @@ mod tests {
     #[test]
     fn batches_that_keep_up_are_not_cut() {
         for interval in [ms(10), ms(100), Duration::from_secs(1), Duration::from_secs(60)] {
-            let mut pace = Pace::new(interval, 0);
+            let mut pace = Ramp::new(interval, 0);
             for _ in 0..100 {
                 pace.computed(90_000, interval.mul_f64(0.95), interval);
                 pace.done(Done { plans: 1, batches: 1, records: 90_000, took: interval.mul_f64(1.9) });

@@ -26,7 +26,7 @@ const LISTED: usize = 20;
 const LOOK: Duration = Duration::from_secs(1);
 
 #[derive(Default)]
-pub(super) struct OnCall {
+pub(super) struct AdminCommands {
     /// The orders without an outcome.
     open: Vec<GivenOrder>,
     /// The way out of the newest failure.
@@ -47,7 +47,7 @@ pub(super) struct OnCall {
     looked: Option<(Instant, BatchTime)>,
 }
 
-impl OnCall {
+impl AdminCommands {
     /// Returns the orders that allow a search in a batch, each with its limit.
     fn searching(&self, batch: BatchTime) -> impl Iterator<Item = (&GivenOrder, u32)> {
         self.open.iter().filter_map(move |given| {
@@ -73,7 +73,7 @@ impl OnCall {
 impl Driver {
     /// Returns the records, calls and states that orders name.
     pub(super) fn to_skip(&self, batch: BatchTime) -> Vec<ToSkip> {
-        let fixed = self.on_call.fixed;
+        let fixed = self.admin.fixed;
         let is_first = || {
             self.journal.manifest.batch <= fixed
                 && self.journal.plans.iter().all(|plan| plan.last <= fixed || plan.last >= batch)
@@ -95,7 +95,7 @@ impl Driver {
             }
             Some(ToSkip { order: given.id.clone(), source: source.clone(), origins })
         };
-        self.on_call.open.iter().filter_map(wanted).collect()
+        self.admin.open.iter().filter_map(wanted).collect()
     }
 
     /// Keeps a row that a sink will not get, until a batch has committed it as a dead letter.
@@ -105,13 +105,13 @@ impl Driver {
         let mut given = order.given(task.map(|storage| storage.task.number), Vec::new())?;
         given.letter = Some(letter);
         self.store_order(&given)?;
-        self.on_call.open.push(given);
+        self.admin.open.push(given);
         Ok(())
     }
 
     /// Adds the posted letters that no batch has yet to the answers of one.
     pub(super) fn add_letters(&self, batch: BatchTime, answers: &mut Answers) {
-        for given in self.on_call.open.iter().filter(|given| given.outcome.is_none()) {
+        for given in self.admin.open.iter().filter(|given| given.outcome.is_none()) {
             let (Order::Skip { source, .. }, Some(record)) = (&given.order, given.letter.clone()) else { continue };
             let letter =
                 Skipped { strand: (source.clone(), batch, 0), index: 0, record, order: Some(given.id.clone()) };
@@ -134,18 +134,17 @@ impl Driver {
     /// # Errors
     /// An order does not fit the program. It is closed, so that the next start runs without it.
     pub(super) fn take_orders(&mut self, unplanned: &mut Vec<(BlockId, String)>) -> Result<()> {
-        self.on_call.open = self.all_orders()?.into_iter().filter(|given| given.outcome.is_none()).collect();
-        let replan =
-            self.on_call.open.iter().position(|given| given.order == Order::Replan && !self.has_expired(given));
+        self.admin.open = self.all_orders()?.into_iter().filter(|given| given.outcome.is_none()).collect();
+        let replan = self.admin.open.iter().position(|given| given.order == Order::Replan && !self.has_expired(given));
         if let Some(number) = replan {
-            self.on_call.open[number].outcome = Some(self.replan(unplanned)?);
+            self.admin.open[number].outcome = Some(self.replan(unplanned)?);
         }
         self.withdraw_unfit_plans(unplanned)?;
         let (planned, outside) = (self.journal.planned(), self.contacts.outside.clone());
-        self.on_call.fixed = self.fixed_until();
+        self.admin.fixed = self.fixed_until();
         // Another machine of a cluster lacks the plan that has failed.
-        self.on_call.until = Some(planned).filter(|planned| *planned > self.on_call.fixed && self.member.is_none());
-        for mut given in std::mem::take(&mut self.on_call.open) {
+        self.admin.until = Some(planned).filter(|planned| *planned > self.admin.fixed && self.member.is_none());
+        for mut given in std::mem::take(&mut self.admin.open) {
             let is_due = !self.has_expired(&given) && given.sought_after.is_none_or(|after| after >= planned);
             let is_sink = |name: &str| self.outputs.sinks.iter().any(|sink| *sink.name == *name);
             let outcome = match &given.order {
@@ -162,7 +161,7 @@ impl Driver {
                         "no operator `{operator}` keeps a state or a collection for each key{others}"
                     )))
                 }
-                Order::ParseLike { .. } if self.on_call.has_chosen_parser && is_due => {
+                Order::ParseLike { .. } if self.admin.has_chosen_parser && is_due => {
                     given.outcome = Some("Done".into());
                     self.store_order(&given)?;
                     continue;
@@ -181,34 +180,34 @@ impl Driver {
                 given.sought_after = Some(planned);
                 self.store_order(&given)?;
             }
-            self.on_call.open.push(given);
+            self.admin.open.push(given);
         }
         Ok(())
     }
 
     /// If the start has found no failed plan, orders to skip end with the plan that has all the input which waited then.
     pub(super) fn bound_orders(&mut self, planned: BatchTime) {
-        if self.on_call.until.is_none() && self.on_call.searching(planned).next().is_some() {
+        if self.admin.until.is_none() && self.admin.searching(planned).next().is_some() {
             // Each source has to learn of its first call.
             let loading =
                 self.inputs.sources.iter_mut().map(|source| source.is_loaded()).filter(|is_loaded| !is_loaded).count();
-            self.on_call.until = (loading == 0).then_some(planned);
+            self.admin.until = (loading == 0).then_some(planned);
         }
     }
 
     /// Drops the orders that were cancelled, and lists records for a person who sees no commits.
     pub(super) fn look_at_orders(&mut self) {
         let (now, committed) = (self.clock.now(), self.machine.committed);
-        if self.on_call.looked.is_some_and(|(at, _)| now < at + LOOK) || self.is_following() {
+        if self.admin.looked.is_some_and(|(at, _)| now < at + LOOK) || self.is_following() {
             return;
         }
-        if self.on_call.looked.replace((now, committed)).is_none_or(|(_, before)| before == committed) {
+        if self.admin.looked.replace((now, committed)).is_none_or(|(_, before)| before == committed) {
             self.list_records(None);
         }
-        if !self.on_call.open.is_empty() {
+        if !self.admin.open.is_empty() {
             // The next start reports an order that cannot be read.
             let all = self.all_orders().unwrap_or_default();
-            self.on_call.open.retain(|open| !all.iter().any(|given| given.id == open.id && given.outcome.is_some()));
+            self.admin.open.retain(|open| !all.iter().any(|given| given.id == open.id && given.outcome.is_some()));
         }
     }
 
@@ -241,7 +240,7 @@ impl Driver {
 
     /// Records the outcome of each order that the batches up to a committed one have carried out.
     pub(super) fn settle_orders(&mut self, committed: BatchTime) {
-        for mut given in std::mem::take(&mut self.on_call.open) {
+        for mut given in std::mem::take(&mut self.admin.open) {
             given.outcome = given.outcome.take().or_else(|| self.outcome_of(&given, committed));
             given.letter.take_if(|_| given.outcome.is_some());
             match given.outcome.is_some().then(|| self.store_order(&given)) {
@@ -252,7 +251,7 @@ impl Driver {
                 Some(Err(error)) => tracing::warn!(%error, "the outcome of an order is not recorded yet"),
                 None => {}
             }
-            self.on_call.open.push(given);
+            self.admin.open.push(given);
         }
     }
 
@@ -274,7 +273,7 @@ impl Driver {
     /// Records the outcome that an order has got outside of a batch.
     pub(super) fn close_with(&mut self, given: GivenOrder) -> Result<()> {
         self.store_order(&given)?;
-        self.on_call.open.retain(|open| open.id != given.id);
+        self.admin.open.retain(|open| open.id != given.id);
         Ok(())
     }
 
@@ -286,11 +285,11 @@ impl Driver {
                 given.sought_after.map(|after| format!("Done after batch {after}"))
             }
             Order::SkipFailing { .. } | Order::SkipUnanswered { .. }
-                if self.on_call.until.is_some_and(|until| until <= committed) =>
+                if self.admin.until.is_some_and(|until| until <= committed) =>
             {
                 Some("Not needed: the batches that waited have committed".into())
             }
-            Order::Forget { .. } if self.on_call.fixed < committed => {
+            Order::Forget { .. } if self.admin.fixed < committed => {
                 Some("Nothing was dropped, because the key has no state".into())
             }
             _ => self.has_expired(given).then(|| "Expired without effect".into()),
@@ -311,7 +310,7 @@ impl Driver {
 
     /// Returns how many failing records a batch may leave out, and the order that allows it.
     pub(super) fn allowance(&self, batch: BatchTime) -> Option<(u32, Option<String>)> {
-        let ordered = self.on_call.searching(batch).map(|(given, at_most)| {
+        let ordered = self.admin.searching(batch).map(|(given, at_most)| {
             (at_most.saturating_sub(self.skipped_for(given, self.machine.planned).len() as u32), Some(given.id.clone()))
         });
         let span_ms = self.journal.plans.get(batch).and_then(|plan| plan.span_ms).unwrap_or(0);
@@ -326,7 +325,7 @@ impl Driver {
 
     /// Closes an order whose search has not helped, so that it does not apply to another failure.
     pub(super) fn close_order(&mut self, id: &str, why: &str) {
-        let given = self.on_call.open.iter_mut().filter(|given| given.id == id);
+        let given = self.admin.open.iter_mut().filter(|given| given.id == id);
         given.for_each(|given| given.outcome = Some(format!("Nothing was skipped, because {why}")));
         self.settle_orders(self.machine.committed);
     }
@@ -347,7 +346,7 @@ impl Driver {
             self.contacts.unlogged.contains_key(&batch) || !self.contacts.outside.with_due_calls().is_empty();
         let Some(plan) = self.journal.plans.get(batch).filter(|plan| plan.records() > 0 || can_skip) else { return };
         let input = plan.sources.iter().flat_map(partitions).map(|(partition, range)| format!("{partition} {range}"));
-        let way_out = match &self.on_call.searched {
+        let way_out = match &self.admin.searched {
             Some((searched, Some(why))) if searched.batch == batch => format!("No record was skipped, because {why}"),
             _ => {
                 format!(
@@ -364,7 +363,7 @@ impl Driver {
                 self.place()
             ),
         };
-        self.on_call.advice = Some(format!("The batch has {input}. {way_out}{of_state}"));
+        self.admin.advice = Some(format!("The batch has {input}. {way_out}{of_state}"));
     }
 }
 

@@ -13,7 +13,7 @@ use millpond_connector::time::BatchTime;
 use super::{Driver, Flow};
 use crate::compute::answers::Answers;
 use crate::compute::rdd::Skipped;
-use crate::operators::calls::{AfterCommit, Occasion, OpenCalls, Outside};
+use crate::operators::calls::{AfterCommit, CallBook, Occasion, OpenCalls};
 use crate::operators::program::Program;
 use crate::operators::state::Readable;
 use crate::protocol::machine::Event;
@@ -23,8 +23,8 @@ use crate::runtime::sinks::barriers::Barrier;
 /// Interval at which the driver looks at open calls that it waits for.
 const CALLS_STEP: Duration = Duration::from_millis(10);
 
-pub(super) struct Contacts {
-    pub(super) outside: Arc<Outside>,
+pub(super) struct CallDriver {
+    pub(super) outside: Arc<CallBook>,
     after_commit: Vec<Arc<dyn AfterCommit>>,
     /// The state that a handler may read as soon as it has its answer.
     readable: Vec<Readable>,
@@ -44,14 +44,14 @@ pub(super) struct Contacts {
     holds_time: bool,
 }
 
-impl Contacts {
+impl CallDriver {
     pub(super) fn new(parts: &mut Program, mailbox: &Mailbox) -> Self {
         let (outside, driver) = (parts.calls.outside.clone(), mailbox.sender());
         let report = move |name: &Arc<str>, has_begun| drop(driver.send(Message::Outage(name.clone(), has_begun)));
         outside.signals.on_outage.get_or_init(|| Box::new(report));
         outside.signals.driver.get_or_init(|| mailbox.alarm.clone().into());
         let after_commit = std::mem::take(&mut parts.calls.after_commit);
-        Contacts {
+        CallDriver {
             outside,
             after_commit,
             readable: if parts.calls.has_answers { parts.state.readable.clone() } else { Vec::new() },
@@ -60,7 +60,7 @@ impl Contacts {
             given: BatchTime::default(),
             has_effects: parts.calls.with_effects.is_some(),
             added: Arc::default(),
-            goes_by_arrival: parts.graph.cadence.goes_by_arrival,
+            goes_by_arrival: parts.graph.batch_needs.goes_by_arrival,
             holds_time: false,
         }
     }
@@ -91,7 +91,7 @@ impl Contacts {
     }
 }
 
-impl Drop for Contacts {
+impl Drop for CallDriver {
     /// Nobody would keep the time limits of those who wait.
     fn drop(&mut self) {
         if std::thread::panicking() {
@@ -149,7 +149,7 @@ impl Driver {
             lead_ms: self.journal.plans.get(batch).and_then(|plan| plan.lead_ms),
             run: self.journal.run,
             added: self.contacts.added.clone(),
-            is_impatient: self.on_call.is_impatient(batch),
+            is_impatient: self.admin.is_impatient(batch),
             ..Occasion::default()
         }
     }
@@ -197,8 +197,8 @@ impl Driver {
     pub(super) fn outage(&mut self, operator: Arc<str>, has_begun: bool) {
         if let Some(member) = self.member.as_mut().filter(|_| has_begun) {
             // A process that dies while it waits says nothing against the batch.
-            member.probation.end(None);
-            member.probation.interrupted();
+            member.crash_loop.end(None);
+            member.crash_loop.interrupted();
         }
         let now_ms = self.clock.now_ms();
         self.reporting.status.update(|shown| {

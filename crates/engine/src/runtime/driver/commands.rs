@@ -151,12 +151,12 @@ impl Driver {
         *self.contacts.outside.occasion() = self.occasion(batch);
         let is_new = batch > self.machine.committed;
         if let Some(plan) = self.journal.plans.get(batch).filter(|_| is_new) {
-            self.member.iter_mut().for_each(|member| member.probation.begin(plan));
+            self.member.iter_mut().for_each(|member| member.crash_loop.begin(plan));
         }
-        // Probation may have waited for Kafka, which is not the time of the batch.
+        // CrashLoop may have waited for Kafka, which is not the time of the batch.
         let (now, now_ms) = (self.clock.now(), self.clock.now_ms());
         if is_new {
-            self.inputs.pace.started(batch, now, self.turn.is_current());
+            self.inputs.ramp.started(batch, now, self.turn.is_current());
         }
         self.read_state();
         let is_told = self.reporting.observer.started(batch, now_ms);
@@ -178,7 +178,7 @@ impl Driver {
                 if let Some(plan) = self.journal.plans.get(batch) {
                     let allowed =
                         self.turn.time(reported.waits.slowdown()).unwrap_or(self.settings.batch_interval + queued);
-                    self.inputs.pace.computed(plan.records(), took + unread, allowed);
+                    self.inputs.ramp.computed(plan.records(), took + unread, allowed);
                     if let Some(capacity) = &mut self.inputs.capacity {
                         let answers = self
                             .contacts
@@ -277,7 +277,7 @@ impl Driver {
         tracing::debug!(%batch, "committed");
         self.state.totals.committed(batch);
         self.note_offsets(batch);
-        let Done { plans, batches, .. } = self.inputs.pace.committed(
+        let Done { plans, batches, .. } = self.inputs.ramp.committed(
             batch,
             self.journal.plans.after(self.machine.committed),
             self.settings.interval_ms(),

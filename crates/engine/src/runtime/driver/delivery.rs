@@ -289,7 +289,7 @@ impl Driver {
 
     /// Returns the error for a refusal that no order gets past. With `row`, there is only one sink.
     fn refused(&mut self, all: &[Owed], row: Option<u64>, refusal: &Error) -> Error {
-        self.on_call.advice = None;
+        self.admin.advice = None;
         self.list_owed(all);
         let (name, place) = (|owed: &Owed| &self.outputs.sinks[owed.sink].name, self.place());
         let range = |owed: &Owed| format!("{} to {} of `{}`", owed.origin(1), owed.origin(owed.rows), name(owed));

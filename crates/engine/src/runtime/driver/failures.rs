@@ -20,8 +20,8 @@ impl Driver {
             self.reporting.away(&error, self.clock.now_ms());
             // A kill during the wait must not count against the batch.
             if let Some(member) = &mut self.member {
-                member.probation.end(None);
-                member.probation.interrupted();
+                member.crash_loop.end(None);
+                member.crash_loop.interrupted();
             }
         }
         if error.kind() == ErrorKind::TakenOver || self.resources.control.has_other_owner() {
@@ -35,12 +35,12 @@ impl Driver {
         self.resources.control.lock().cannot_replay =
             self.machine.computed < self.outputs.replayed(self.machine.committed);
         self.reporting.failed(error);
-        self.on_call.failed = batch;
+        self.admin.failed = batch;
         Event::Failed(Failure { batch, attempts, hopeless, is_outage, is_limited })
     }
 
     pub(super) fn postpone(&mut self, batch: BatchTime, error: Error) -> Event {
-        self.member.iter_mut().for_each(|member| member.probation.end(None));
+        self.member.iter_mut().for_each(|member| member.crash_loop.end(None));
         self.reporting.postponed(batch, error, self.clock.now_ms());
         Event::Postponed { batch }
     }
@@ -69,8 +69,8 @@ impl Driver {
     /// Returns the error to report when the machine has finished; `None` after a stop without problems.
     pub(super) fn reason_to_stop(&mut self, failed: bool) -> Option<Error> {
         let failure = self.reporting.take_failure().filter(|_| failed);
-        let correction = self.on_call.failed.filter(|_| failed).and_then(|batch| self.withdraw_for_correction(batch));
-        let advice = correction.into_iter().chain(self.on_call.advice.take());
+        let correction = self.admin.failed.filter(|_| failed).and_then(|batch| self.withdraw_for_correction(batch));
+        let advice = correction.into_iter().chain(self.admin.advice.take());
         let failure = failure
             .map(|error| advice.fold(error, |error, advice| Error::new(error.kind(), format!("{error}.\n{advice}"))));
         let failure = failure.or_else(|| self.reporting.take_stop_failure());

@@ -43,7 +43,7 @@ use super::task::alone::Alone;
 use super::task::member::Member;
 use crate::observe::reporting::Reporting;
 use crate::observe::samples::Samples;
-use crate::observe::stall_detector::Lookout;
+use crate::observe::stall_detector::StallDetector;
 use crate::observe::status::Upkeep;
 use crate::protocol::machine::{Command, Event, Machine};
 use crate::protocol::memory::Memory;
@@ -54,8 +54,8 @@ use crate::storage::checkpoints::Uploaded;
 use crate::storage::journal::Journal;
 use millpond_connector::error::{Error, Result};
 
-use self::admin::OnCall;
-use self::calls::Contacts;
+use self::admin::AdminCommands;
+use self::calls::CallDriver;
 use millpond_connector::time::BatchTime;
 use replay::Replay;
 use resources::Resources;
@@ -86,8 +86,8 @@ pub(crate) struct Driver {
     memory: Memory,
     questions: Questions,
     barriers: Barriers,
-    contacts: Contacts,
-    on_call: OnCall,
+    contacts: CallDriver,
+    admin: AdminCommands,
     turn: Turn,
     /// How long the start of this process took.
     start_took: Duration,
@@ -95,13 +95,13 @@ pub(crate) struct Driver {
     begun: BatchTime,
     /// In an outage: whether the state of C could be computed for readers, once that was tried.
     has_committed_state: Option<bool>,
-    lookout: Option<Lookout>,
+    stall_detector: Option<StallDetector>,
     /// When the pause of a postponed batch or of an outage ends.
     rest_ends: Option<Instant>,
     replay: Replay,
     following: follower::Following,
     results: results::Results,
-    rhythm: pacing::Rhythm,
+    rhythm: pacing::Idleness,
 }
 
 impl Driver {
@@ -223,7 +223,7 @@ impl Driver {
             let commands = self.machine.handle(event);
             if has_recovered && self.machine.is_live() {
                 self.reporting.forget_failure();
-                self.on_call.advice = None;
+                self.admin.advice = None;
             }
             for command in commands {
                 if let Command::Finish { failed } = command {
@@ -370,7 +370,7 @@ impl Driver {
     /// Estimates how long a new process would take to go on if this one were killed now.
     fn crash_cost(&self) -> Duration {
         let uncommitted = self.journal.plans.after(self.machine.committed);
-        self.start_took + self.inputs.pace.restart(uncommitted.map(|plan| plan.records()), self.may_plan_again())
+        self.start_took + self.inputs.ramp.restart(uncommitted.map(|plan| plan.records()), self.may_plan_again())
     }
 
     /// Returns the number of batches that are due but not committed.
@@ -414,7 +414,7 @@ impl Driver {
         journal.close();
         inputs.stop(&reporting.observer);
         reporting.close_listeners();
-        drop(self.lookout);
+        drop(self.stall_detector);
         // Release the lock before reporting the stop, because the caller may reopen the directory immediately.
         drop(directory);
         reporting.stopped(failure);

@@ -5,7 +5,7 @@ use std::task::{Wake, Waker};
 use std::time::{Duration, Instant};
 
 use super::{Driver, Flow};
-use crate::graph::pacing::Cadence;
+use crate::graph::pacing::BatchNeeds;
 use crate::protocol::machine::{Event, StopPace};
 use crate::runtime::pacing::alarm::Alarm;
 use crate::storage::plans;
@@ -20,7 +20,7 @@ const BACKLOG_GAP: Duration = Duration::from_millis(100);
 const NOTABLE_SILENCE: Duration = Duration::from_millis(100);
 
 #[derive(Default)]
-pub(super) struct Rhythm {
+pub(super) struct Idleness {
     pub(super) may_sleep: bool,
     may_hurry: bool,
     has_schedules: bool,
@@ -32,13 +32,13 @@ pub(super) struct Rhythm {
     pub(super) owes_offsets: bool,
 }
 
-impl Rhythm {
-    pub(super) fn of(cadence: &Cadence) -> Self {
-        Rhythm {
-            may_sleep: !cadence.sees_empty,
-            may_hurry: !cadence.is_regular,
-            has_schedules: !cadence.schedules.is_empty(),
-            ..Rhythm::default()
+impl Idleness {
+    pub(super) fn of(batch_needs: &BatchNeeds) -> Self {
+        Idleness {
+            may_sleep: !batch_needs.sees_empty,
+            may_hurry: !batch_needs.is_regular,
+            has_schedules: !batch_needs.schedules.is_empty(),
+            ..Idleness::default()
         }
     }
 
@@ -99,7 +99,7 @@ impl Driver {
             || !self.mailbox.alarm.set()
             || self.barriers.wait_beyond(self.machine.planned)
             || self.contacts.open_calls().any(|calls| calls.answered > 0 || calls.needs_batch)
-            || self.on_call.has_orders()
+            || self.admin.has_orders()
             || self.inputs.catch_up.is_running()
             || self.replay.holds_upkeep();
         if is_needed {

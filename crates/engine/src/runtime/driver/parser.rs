@@ -17,7 +17,7 @@ impl Driver {
                     && !self.has_expired(&given)
                 {
                     self.journal.manifest.parser = Some(parser);
-                    (self.journal.was_renamed, self.on_call.has_chosen_parser) = (true, true);
+                    (self.journal.was_renamed, self.admin.has_chosen_parser) = (true, true);
                 }
             }
         }

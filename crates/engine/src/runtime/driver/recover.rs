@@ -210,9 +210,9 @@ impl Driver {
     /// Gives up all batches that are not committed. The state stays open.
     pub(super) fn halt(&mut self) -> Result<()> {
         self.mailbox.incarnation += 1;
-        self.inputs.pace.interrupted();
+        self.inputs.ramp.interrupted();
         self.results.ordered = BatchTime::default();
-        self.contacts.keep_effects(self.on_call.suspect.is_some());
+        self.contacts.keep_effects(self.admin.suspect.is_some());
         self.contacts.interrupt();
         self.outputs.abort()?;
         self.state.await_threads(&self.clock.runtime)?;

@@ -65,7 +65,7 @@ impl Driver {
     pub(super) fn end_result(&mut self, sent: &[u64], added: &[i64]) -> Result<Option<u64>> {
         let Some(open) = &self.results.open else { return Ok(None) };
         let Some(plan) = self.journal.plans.get(open.batch) else { return Ok(None) };
-        if self.on_call.has_orders() {
+        if self.admin.has_orders() {
             let mut skipped = self.answers(open.batch);
             skipped.0.retain(|section| section.kind == Kind::Skipped);
             if !skipped.0.is_empty() {

@@ -55,15 +55,15 @@ struct Search<'d> {
 impl Driver {
     /// Returns whether the next recovery searches a batch that has failed.
     pub(super) fn suspects(&mut self, suspect: Suspect) -> bool {
-        let is_new = self.on_call.searched.as_ref().is_none_or(|(searched, _)| *searched != suspect);
-        self.on_call.suspect =
+        let is_new = self.admin.searched.as_ref().is_none_or(|(searched, _)| *searched != suspect);
+        self.admin.suspect =
             (is_new && self.machine.is_live() && self.allowance(suspect.batch).is_some()).then_some(suspect);
-        self.on_call.suspect.is_some()
+        self.admin.suspect.is_some()
     }
 
     /// Called in a recovery, while the state is closed.
     pub(super) fn search(&mut self) -> Result<()> {
-        let Some(suspect @ Suspect { batch, is_refused }) = self.on_call.suspect.take() else { return Ok(()) };
+        let Some(suspect @ Suspect { batch, is_refused }) = self.admin.suspect.take() else { return Ok(()) };
         let Some((at_most, order)) = self.allowance(batch) else { return Ok(()) };
         if batch <= self.fixed_until() {
             return Ok(());
@@ -97,7 +97,7 @@ impl Driver {
                 for skipped in found {
                     answers.0.push(Skipped { order: order.clone(), ..skipped }.section()?);
                 }
-                self.on_call.searched = Some((suspect, None));
+                self.admin.searched = Some((suspect, None));
             }
             Err(error) if error.is_later() => {}
             // The batch waits for nothing now, so the stop may withdraw it.
@@ -107,7 +107,7 @@ impl Driver {
             Err(error) if matches!(error.kind(), ErrorKind::Retry | ErrorKind::TakenOver) => return Err(error),
             Err(why) => {
                 order.iter().for_each(|order| self.close_order(order, &why.to_string()));
-                self.on_call.searched = Some((suspect, Some(why.to_string())));
+                self.admin.searched = Some((suspect, Some(why.to_string())));
             }
         }
         self.contacts.unlogged.insert(batch, answers);

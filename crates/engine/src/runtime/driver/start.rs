@@ -4,8 +4,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use super::Driver;
-use super::calls::Contacts;
-use super::pacing::Rhythm;
+use super::calls::CallDriver;
+use super::pacing::Idleness;
 use super::replay::Replay;
 use super::resources::Resources;
 use crate::observe::batches::Observer;
@@ -13,7 +13,7 @@ use crate::observe::listen::Bus;
 use crate::observe::metrics::Metrics;
 use crate::observe::reporting::Reporting;
 use crate::observe::samples::Samples;
-use crate::observe::stall_detector::Lookout;
+use crate::observe::stall_detector::StallDetector;
 use crate::observe::status::Status;
 use crate::operators::program::Program;
 use crate::protocol::legacy::inherited::Traces;
@@ -91,8 +91,8 @@ impl Opened {
 
         // The tasks of a cluster report to each other in every batch, and a test with a manual clock expects each one.
         let is_regular = resources.storage.is_some() || clock.until(clock.now_ms()).is_none();
-        let rhythm = if is_regular { Rhythm::default() } else { Rhythm::of(&parts.graph.cadence) };
-        let goes_by_time = parts.graph.needs_every_batch || !parts.graph.cadence.schedules.is_empty();
+        let rhythm = if is_regular { Idleness::default() } else { Idleness::of(&parts.graph.batch_needs) };
+        let goes_by_time = parts.graph.needs_every_batch || !parts.graph.batch_needs.schedules.is_empty();
         let reporter = mailbox.reporter("commits");
         let at_work = status.read().sink_at_work.clone();
         let outputs = Outputs::start(&mut parts, manifest, &introduced, &runtime, &settings, reporter, &at_work)?;
@@ -115,8 +115,10 @@ impl Opened {
         let alone = resources.store.clone().zip(self.store_log).map(alone).transpose()?;
         let state = ProgramState::start(&mut parts, runner, directory, manifest, &runtime, &mailbox)?;
         let mut inputs = Inputs::new(&mut parts, &settings, &journal.plans, manifest, saved_records);
-        let lookout =
-            runtime.has_threads().then(|| Lookout::start(settings.application.clone(), status.clone())).transpose()?;
+        let stall_detector = runtime
+            .has_threads()
+            .then(|| StallDetector::start(settings.application.clone(), status.clone()))
+            .transpose()?;
         let planned = journal.planned();
         let arrivals = ArrivalTimes::new(clock.clone(), settings.interval_ms(), &mut journal.plans, planned);
         let clock = BatchClock::new(runtime, clock);
@@ -139,14 +141,14 @@ impl Opened {
             shares_commits: outputs.shares_commits,
         };
         let mut driver = Driver {
-            contacts: Contacts::new(&mut parts, &mailbox),
-            on_call: Default::default(),
+            contacts: CallDriver::new(&mut parts, &mailbox),
+            admin: Default::default(),
             barriers: Default::default(),
             machine: Machine::new(schedule, manifest.batch, manifest.batch, journal.plans.planned()),
             turn: Turn::new(resources.turns.clone(), mailbox.sender()),
             settings,
             clock,
-            lookout,
+            stall_detector,
             begun: journal.planned(),
             has_committed_state: None,
             mailbox,

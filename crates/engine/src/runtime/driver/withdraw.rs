@@ -36,7 +36,7 @@ impl Driver {
             new.filter_map(|new| plans.iter().find(|plan| plan.sources.iter().any(|of| *of.source == **new.name())));
         let kept = first_plans
             .map(|plan| plan.last)
-            .chain(self.on_call.sought_after())
+            .chain(self.admin.sought_after())
             .chain(is_seen_early.then_some(self.begun))
             .chain((!is_ordered).then_some(self.contacts.published));
         let kept = kept.fold(self.fixed_until(), BatchTime::max).min(self.journal.planned());
@@ -78,7 +78,7 @@ impl Driver {
         let after = after.max(self.kept_at_stop());
         let withdrawn = self.journal.withdraw(after)?;
         blocks_of(&withdrawn).for_each(|(block, _)| self.inputs.unplanned.add(block));
-        self.member.iter_mut().for_each(|member| member.probation.end(None));
+        self.member.iter_mut().for_each(|member| member.crash_loop.end(None));
         if self.inputs.have_unlogged() || withdrawn.iter().any(|plan| plan.records() > 0) {
             tracing::info!(batch = %after, "the stop leaves received records to the next start");
         }

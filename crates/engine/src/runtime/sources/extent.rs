@@ -40,11 +40,11 @@ impl Inputs {
         }
         let interval_ms = self.missed.interval_ms;
         let arrived = self.missed.due(time, until, arrivals.into_iter().min().map(|since| since.max(self.woken)));
-        let arrived = arrived.max(last_of(time, self.pace.gaining_batches(interval_ms), interval_ms, until));
+        let arrived = arrived.max(last_of(time, self.ramp.gaining_batches(interval_ms), interval_ms, until));
         let due = Vec::from_iter(due.into_iter().map(|due| due.unwrap_or(arrived)));
         // The changed state of all batches of a plan stays in memory until they are committed. If it might not fit, each
         // batch is planned separately.
-        let limit = if limits.state_fits { self.pace.missed_batches() } else { 1 };
+        let limit = if limits.state_fits { self.ramp.missed_batches() } else { 1 };
         Ok(self.missed.extent(time, until, &due, limit))
     }
 

@@ -4,13 +4,14 @@ use super::{Inputs, PlanLimits, backlog_of};
 use crate::graph::source::AnySource;
 use crate::protocol::pacing::capacity::Capacity;
 use crate::protocol::pacing::ramp::LEAST_RECORDS;
+use crate::protocol::pacing::{self, Estimates};
 use millpond_connector::source::{PlanRequest, Replay};
 use millpond_connector::time::BatchTime;
 
 impl Inputs {
     /// Returns whether a source waits for a table or for calls. At a stop, its records wait for the next start if it can keep them.
     pub(super) fn is_held(&self, source: usize, is_stopping: bool) -> bool {
-        let has_backlog = || backlog_of(&self.sources[source]) > self.pace.records(0).max(LEAST_RECORDS);
+        let has_backlog = || backlog_of(&self.sources[source]) > self.ramp.records(0).max(LEAST_RECORDS);
         let waits = self.holds.is_held(source)
             || self.is_full
             || self.drains && !self.catch_up.shuffles.contains(&source)
@@ -24,21 +25,15 @@ impl Inputs {
     }
 
     pub(super) fn request(&self, source: usize, time: BatchTime, limits: &PlanLimits<'_>) -> PlanRequest {
-        let backlog =
-            (self.sources[source].replay() == Replay::ByPosition).then(|| self.pace.records(limits.waiting_records));
-        let max_records = match limits.is_stopping {
-            true => None,
-            false => [limits.observer.max_records(source), backlog].into_iter().flatten().min(),
+        let estimates = Estimates {
+            ramp: self.ramp.records(limits.waiting_records),
+            capacity: self.capacity(),
+            rate: limits.observer.max_records(source),
+            has_rates: self.has_rates,
+            feeds_table: self.holds.feeds_table(source),
+            is_stopping: limits.is_stopping,
         };
-        // The rows of a table must not fall behind the records that are joined with them.
-        let follows_capacity = !self.holds.feeds_table(source)
-            && match self.sources[source].replay() {
-                Replay::ByPosition => true,
-                Replay::FromLog => !self.has_rates || limits.is_stopping,
-                _ => false,
-            };
-        let capacity = Some(self.capacity()).filter(|records| follows_capacity && *records < u32::MAX.into());
-        let max_records = max_records.into_iter().chain(capacity).min();
+        let max_records = pacing::limit(self.sources[source].replay(), estimates);
         PlanRequest { time, interval: self.batch_interval, max_records, ..PlanRequest::default() }
     }
 

@@ -25,7 +25,7 @@ use crate::operators::sources::{WITHHELD, Withheld};
 use crate::protocol::manifest::{Manifest, SourceState};
 use crate::protocol::missed::{Extent, Missed};
 use crate::protocol::pacing::capacity::Capacity;
-use crate::protocol::pacing::ramp::{PROVEN_RECORDS, Pace};
+use crate::protocol::pacing::ramp::{PROVEN_RECORDS, Ramp};
 use crate::protocol::settings::Settings;
 use crate::storage::plans::Plans;
 use millpond_connector::clock::Clock;
@@ -56,7 +56,7 @@ pub(crate) struct Inputs {
     pub(crate) missed: Missed,
     /// Set if results depend on the batch of a record. Missed batches then get what has arrived in their time.
     pub(crate) arrivals: Option<Arc<ArrivalTimes>>,
-    pub(crate) pace: Pace,
+    pub(crate) ramp: Ramp,
     /// `None` with a manual clock.
     pub(crate) capacity: Option<Capacity>,
     /// `backpressure` sets the rate of receivers.
@@ -154,7 +154,7 @@ impl Inputs {
                 needs_every_batch: parts.graph.needs_every_batch,
                 longest_slide_ms: parts.graph.longest_slide_ms,
             },
-            pace: Pace::new(settings.batch_interval, saved_records).with_calls(in_flight, max_open),
+            ramp: Ramp::new(settings.batch_interval, saved_records).with_calls(in_flight, max_open),
             capacity: Some(Capacity::new(settings.batch_interval, proven, in_flight, settings.limits.batch())),
             arrivals: None,
             has_rates: settings.backpressure.is_some(),

@@ -182,7 +182,7 @@ impl BatchRunner {
             interval_ms: settings.interval_ms(),
             partitions: directory.partitions(),
             shards: SHARDS,
-            schedules: std::mem::take(&mut parts.graph.cadence.schedules),
+            schedules: std::mem::take(&mut parts.graph.batch_needs.schedules),
             every_batch: parts.graph.needs_every_batch || parts.graph.longest_slide_ms > 0,
             bus,
             metrics,

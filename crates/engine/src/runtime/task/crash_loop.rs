@@ -20,7 +20,7 @@ const ANNOUNCE_LIMIT: Duration = Duration::from_secs(1);
 /// Maximum time that a suspect batch waits for those of other tasks.
 const TURN_LIMIT: Duration = Duration::from_secs(30);
 
-pub(crate) struct Probation {
+pub(crate) struct CrashLoop {
     key: String,
     control: Arc<Control>,
     /// The partitions of which this run has committed records.
@@ -34,9 +34,9 @@ pub(crate) struct Probation {
     has_turn: bool,
 }
 
-impl Probation {
+impl CrashLoop {
     pub(crate) fn new(task: u32, control: Arc<Control>) -> Self {
-        Probation {
+        CrashLoop {
             key: format!("{ATTEMPT}{task}"),
             control,
             passed: BTreeSet::new(),
@@ -117,7 +117,7 @@ impl Probation {
     }
 }
 
-impl Drop for Probation {
+impl Drop for CrashLoop {
     fn drop(&mut self) {
         self.interrupted();
     }

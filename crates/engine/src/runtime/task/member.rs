@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use super::control::Control;
-use super::crash_loop::Probation;
+use super::crash_loop::CrashLoop;
 use super::join::{Joining, mark};
 use super::tail;
 use super::throttle::Throttle;
@@ -33,7 +33,7 @@ const WRITTEN_BYTES: usize = 1 << 20;
 
 pub(crate) struct Member {
     pub(crate) role: Role,
-    pub(crate) probation: Probation,
+    pub(crate) crash_loop: CrashLoop,
     pub(super) storage: TaskStorage,
     pub(super) control: Arc<Control>,
     pub(super) runtime: Runtime,
@@ -65,7 +65,7 @@ impl Member {
         let speed = Arc::new(Speed { throttle, ..Speed::default() });
         Ok(Member {
             role: Role::new(directory.uploaded.clone(), settings.batch_interval, is_marked),
-            probation: Probation::new(storage.task.number, control.clone()),
+            crash_loop: CrashLoop::new(storage.task.number, control.clone()),
             storage: storage.clone(),
             control: control.clone(),
             runtime: runtime.clone(),
@@ -92,9 +92,9 @@ impl Member {
     /// Passes an event to the role, and executes its commands.
     pub(crate) fn handle(&mut self, event: Event) -> Result<()> {
         match event {
-            Event::Computed => self.probation.passed(),
-            Event::Committed(batch) => self.probation.committed(batch),
-            Event::Recovered(_) => self.probation.interrupted(),
+            Event::Computed => self.crash_loop.passed(),
+            Event::Committed(batch) => self.crash_loop.committed(batch),
+            Event::Recovered(_) => self.crash_loop.interrupted(),
             _ => {}
         }
         for command in self.role.handle(event) {
@@ -181,7 +181,7 @@ impl Member {
 
     /// Ends the membership, without waiting for an upload.
     pub(crate) fn close(mut self, failure: Option<ErrorKind>) {
-        self.probation.end(failure);
+        self.crash_loop.end(failure);
         self.uploader.abandon();
     }
 

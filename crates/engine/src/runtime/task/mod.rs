@@ -2,10 +2,9 @@
 //!
 //! - `control` carries the wishes of the process to the task, and its progress back; `heartbeat` is what a process says of itself
 //! - `join` decides at a start which state counts, and makes the directory again
-//! - `role` decides when to follow, take over, upload and clean up, and `handover` chooses the moment of a takeover
-//! - `member` carries that out, with `ownership` for the claim, and with the threads in `tail` and `uploader`
-//! - `alone` carries it out for one process whose log is in a store
-//! - `probation` finds the batch that kills every owner
+//! - `member` carries out what `protocol::role` decides, with `ownership` for the claim, and with the threads in `tail` and `uploader`
+//! - `alone` does that for one process whose log is in a store
+//! - `crash_loop` finds the batch that kills every owner
 
 pub(crate) mod alone;
 pub(crate) mod control;

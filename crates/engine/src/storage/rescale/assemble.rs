@@ -12,7 +12,7 @@ use super::{NewProgram, OldTask, Predecessor};
 use crate::operators::program::Program;
 use crate::operators::shuffle::inbox::{INHERITED, Inbox, Route};
 use crate::operators::shuffle::label::unlabelled;
-use crate::operators::state::{ENTRIES, Heritage, PAGES, Parent, Share, is_by_partition};
+use crate::operators::state::{ENTRIES, PAGES, Parent, Rescaled, Share, is_by_partition};
 use crate::protocol::manifest::Manifest;
 use crate::protocol::routes::Routes;
 use crate::protocol::settings::{SHARDS, Settings};
@@ -115,7 +115,7 @@ impl Assembly<'_> {
                 .partitions(heirs)
                 .map(|(shards, parents)| (shards, parents.into_iter().enumerate().map(parent).collect()))
                 .collect();
-            let heritage = Heritage {
+            let heritage = Rescaled {
                 store: self.store,
                 share: heirs.share(self.task.number, self.task.count),
                 clock_ms: clock_ms(manifest, parts.graph.is_divided),

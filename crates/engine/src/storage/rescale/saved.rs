@@ -30,7 +30,6 @@ fn prefix(name: &str) -> Result<String> {
 }
 
 /// Saves an application whose processes have all stopped gracefully.
-#[doc(hidden)]
 pub fn save_cluster(cluster: &ClusterStorage, application: &str, name: &str) -> Result<()> {
     let (prefix, files) = (prefix(name)?, Checkpoints::new(&cluster.checkpoints));
     let list = PathBuf::from(format!("{prefix}tasks"));

@@ -60,7 +60,6 @@ pub struct Shape {
     /// Every value has a part that bincode cannot represent.
     pub(super) is_always_named: bool,
     /// A part is an IP address or a socket address, which serde stores as numbers, and shows as text.
-    #[doc(hidden)]
     pub has_address: bool,
     pub(super) notes: Notes,
     /// Makes the type known to `written`.
@@ -128,7 +127,6 @@ impl Shape {
     }
 
     /// Returns the text in full, with newtypes that tell [`Structure::meaning`] of times, durations and ids.
-    #[doc(hidden)]
     pub fn meant_text(&self) -> &str {
         &self.meant_text
     }
@@ -140,7 +138,6 @@ impl Shape {
     }
 
     /// Returns the text for a type of which nothing is traced. Checkpoints know this crate's types by their public paths.
-    #[doc(hidden)]
     pub fn name_only(type_name: &str) -> String {
         type_name.replace("millpond_values::", "millpond_connector::") + Shape::NAME_ONLY
     }

@@ -27,7 +27,6 @@ fn register_once(shape: &Shape, read: Read) {
 }
 
 /// Returns the fields that a struct can write, if it is part of a stored type for which a value can be generated.
-#[doc(hidden)]
 pub fn traced_fields(name: &str) -> Option<&'static [&'static str]> {
     let find = || FIELDS.read().unwrap_or_else(PoisonError::into_inner).get(name).copied();
     find().or_else(|| {

@@ -8,7 +8,7 @@ use std::sync::Arc;
 
 use crate::compute::rdd::RddEnv;
 use crate::graph::stream::DStream;
-use crate::operators::calls::Outside;
+use crate::operators::calls::CallBook;
 use crate::operators::tables::loads::TableLoad;
 
 /// The input of the operators that share a clock.
@@ -25,7 +25,7 @@ pub(crate) fn clock_name(operator: &str, is_missed: bool) -> String {
 }
 
 /// Returns the time up to which deadlines have passed in a batch, if its plan has a clock for the operator.
-pub(super) fn passed_ms(outside: &Outside, operator: &str, env: &RddEnv) -> Option<u64> {
+pub(super) fn passed_ms(outside: &CallBook, operator: &str, env: &RddEnv) -> Option<u64> {
     let occasion = outside.occasion();
     let name = clock_name(operator, env.batch < occasion.batch);
     occasion.tables.iter().find(|(known, _)| *known == name).map(|(_, ms)| env.batch.as_ms().min(*ms))

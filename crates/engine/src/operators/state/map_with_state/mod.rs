@@ -58,9 +58,12 @@ impl<'g, K: Key, V: Send + 'static> DStream<'g, (K, V)> {
     ) -> DStream<'g, U> {
         self.map_with_state_in(name, None, f)
     }
+}
 
+/// Methods of `DStream` for extensions.
+#[easy_ext::ext(InterpretedState)]
+impl<'g, K: Key, V: Send + 'static> DStream<'g, (K, V)> {
     /// Like `map_with_state`. The function may be in another language.
-    #[doc(hidden)]
     pub fn map_with_state_in<S: Value, U: Send + 'static>(
         self,
         name: &str,
@@ -84,7 +87,6 @@ impl<'g, K: Key, V: Send + 'static> DStream<'g, (K, V)> {
 const KIND: &str = "map_with_state";
 
 /// Runs the function of a `map_with_state` that is written in another language.
-#[doc(hidden)]
 pub trait Interpreter<K>: Send + Sync {
     /// Gets the keys of all records of a partition, at the beginning of each attempt.
     fn expect(&self, keys: &mut dyn Iterator<Item = &K>);

@@ -1,0 +1,11 @@
+//! Tasks in several processes, with their log and their store in memory.
+
+pub(crate) mod changed_programs;
+pub(crate) mod deployments;
+pub(crate) mod event_time;
+pub(crate) mod faulty_store;
+pub(crate) mod log;
+pub(crate) mod lost_machines;
+pub(crate) mod rescale;
+pub(crate) mod takeovers;
+pub(crate) mod tasks;

@@ -1,0 +1,5 @@
+//! Stages, tasks and data sets.
+
+pub(crate) mod accumulators;
+pub(crate) mod rdd;
+pub(crate) mod speculation;

@@ -1,0 +1,4 @@
+//! Windows by the time of batches.
+
+pub(crate) mod cases;
+pub(crate) mod model;
