@@ -127,6 +127,7 @@ fn only_decoders_and_open_import_legacy_folders() {
         "connector/src/source/decode.rs",
         "engine/src/protocol/",
         "engine/src/storage/",
+        "files/src/file_source/driven.rs",
         "files/src/file_source/entry.rs",
         "files/src/file_source/ledger.rs",
         "files/src/file_source/mod.rs",
@@ -137,4 +138,10 @@ fn only_decoders_and_open_import_legacy_folders() {
     let importers = todays_code().into_iter().filter(|(_, text)| text.contains("legacy::")).map(|(name, _)| name);
     let others = importers.filter(|name| !decoders.iter().chain(&open).any(|allowed| name.starts_with(allowed)));
     assert_eq!(Vec::from_iter(others), [""; 0]);
+}
+
+#[test]
+fn no_public_item_is_hidden() {
+    let hiding = todays_code().into_iter().filter(|(_, text)| text.contains("doc(hidden)")).map(|(name, _)| name);
+    assert_eq!(Vec::from_iter(hiding), [""; 0]);
 }

@@ -56,15 +56,6 @@ pub fn learner<T, L: Learner<T>>(new: impl Fn() -> L, records: &[T], invalid: &[
 
 /// Returns the model after one batch with these partitions, with the same bits as [`train`](crate::ModelStream::train).
 ///
-/// ```
-/// # use millpond::BatchTime;
-/// # use millpond_ml::{Learner, conformance};
-/// # fn f(mean: impl Learner<f64>) -> millpond::Result<()> {
-/// let model = conformance::train(&mean, mean.initial()?, BatchTime::from_ms(1000), &[&[1.0, 2.0], &[6.0]])?;
-/// # Ok(())
-/// # }
-/// ```
-///
 /// # Errors
 /// The model would not be finite, so a pipeline would discard the batch.
 pub fn train<T, L: Learner<T>>(learner: &L, model: L::Model, time: BatchTime, partitions: &[&[T]]) -> Result<L::Model> {

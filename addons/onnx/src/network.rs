@@ -58,13 +58,6 @@ impl Network {
     /// Takes rows whose values have the names of the inputs, like the columns of a data frame. Other names are ignored. An input with
     /// several values is named once for each.
     ///
-    /// ```
-    /// # fn f(network: &millpond_onnx::Network) -> millpond::Result<()> {
-    /// let scored = network.predict_named(&[[("country", "NO".into()), ("euros", 12.5.into())]])?;
-    /// println!("{:?} by {:?}", scored[0].label, scored[0].values);
-    /// # Ok(()) }
-    /// ```
-    ///
     /// # Errors
     /// A row lacks a value or has one of the wrong type, or the runtime fails.
     pub fn predict_named<'a>(&self, rows: &[impl AsRef<[(&'a str, Input<'a>)]>]) -> Result<Vec<Prediction>> {

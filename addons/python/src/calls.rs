@@ -1,6 +1,6 @@
 //! Calls the function of `map_with_state`, and applies what it has done with its `millpond.State`.
 
-use millpond::stream::Interpreter;
+use millpond::extend::Interpreter;
 use millpond::{Datum, Result, State};
 use pyo3::intern;
 use pyo3::prelude::*;

@@ -13,6 +13,7 @@ use crate::gil::attach;
 use crate::graph::{Records, compose, count, list, parts};
 use crate::keys::KeyType;
 use crate::receivers;
+use millpond::extend::PostgresSourceTypes;
 
 pub(crate) fn add<'g>(graph: &Graph<'g>, name: &str, options: &Arguments<'_>) -> Result<Records<'g>> {
     let mut source = match options.optional::<String>("table")? {

@@ -24,6 +24,7 @@ use crate::details;
 use crate::function::failed;
 use crate::gil::attach;
 use crate::graph::Records;
+use millpond::extend::GraphPacing;
 
 /// The name under which `millpond._codec` writes a `datetime`, as ISO 8601.
 const DATETIME: &str = "datetime";

@@ -15,6 +15,7 @@ use crate::gil::{attach, busy};
 use crate::graph;
 use crate::running::Running;
 use crate::testing::Rig;
+use millpond::extend::GraphInputRules;
 
 /// Returns when the application has recovered. With a `rig`, a test replaces its clock, sources and sinks.
 #[pyfunction]

@@ -13,6 +13,10 @@ use crate::migrations::{Waiting, migrated};
 use crate::reducer::Reducer;
 use crate::tables::JoinedRows;
 use crate::{collections, outside};
+use millpond::extend::EventKeepingKeys;
+use millpond::extend::EventKeyForms;
+use millpond::extend::EventPieces;
+use millpond::extend::TableKeyForms;
 
 const WINDOW: Token<'_> = Token::Record("millpond.events:Window\0start_ms\0end_ms");
 const REVISION: Token<'_> = Token::Record("millpond.events:Revision\0value\0timing\0replaces");

@@ -14,6 +14,9 @@ use crate::documents::{self, Decode};
 use crate::function::{Function, or_fail};
 use crate::graph::{compose, list};
 use crate::sources::object_files;
+use millpond::extend::FileSourceBytes;
+use millpond::extend::FileSourceMarked;
+use millpond::extend::FileSourceRows;
 use millpond::extend::Legacy;
 
 const CELLS: Token<'_> = Token::Record("millpond.errors:_Cells\0row");

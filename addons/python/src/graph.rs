@@ -3,6 +3,10 @@
 use crate::outside;
 use millpond::datum::{Token, Writer};
 use millpond::event::EventStream;
+use millpond::extend::GraphReplacements;
+use millpond::extend::GraphSteps;
+use millpond::extend::StreamPieces;
+use millpond::extend::StreamSlides;
 use millpond::{DStream, Datum, Error, Graph, Result};
 use pyo3::prelude::*;
 use pyo3::types::PyDict;

@@ -13,6 +13,7 @@ use crate::graph::{Stream, compose};
 use crate::keys::{KeyType, Text};
 use crate::sources::{bytes, details};
 use crate::{documents, schemas};
+use millpond::extend::KafkaSourceKeyed;
 
 pub(crate) fn add<'g>(
     graph: &Graph<'g>,

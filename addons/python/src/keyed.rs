@@ -17,6 +17,12 @@ use crate::graph::{self, Stream, Streams};
 use crate::keys::{self, KeyType, Pairs};
 use crate::migrations;
 use crate::reducer::Reducer;
+use millpond::extend::ChunkUpdates;
+use millpond::extend::GraphKeyForms;
+use millpond::extend::InterpretedState;
+use millpond::extend::InterruptibleValues;
+use millpond::extend::PairPieces;
+use millpond::extend::StreamKeyForms;
 
 /// A fold gets the values of a key in pieces, because taking one is a sign of life. They double while they take less than this time.
 const PIECE_TIME: Duration = Duration::from_millis(100);

@@ -7,6 +7,8 @@ use pyo3::prelude::*;
 
 use crate::arguments::{Arguments, unknown};
 use crate::sinks::{AnySink, objects};
+use millpond::extend::ObjectSinkEnums;
+use millpond::extend::TableSinkEnums;
 
 pub(crate) fn sink(options: &Arguments<'_>) -> Result<(AnySink, Parquet<Datum>)> {
     let files = || options.set_settings(ObjectFiles::at(options.text("path")?), ObjectFiles::setting);

@@ -14,6 +14,7 @@ use crate::function::{Function, detached, failed, or_fail, raised};
 use crate::gil::{DroppedDetached, attach};
 use crate::graph::Records;
 use crate::{columns, connection};
+use millpond::extend::StreamPieces;
 
 pub(crate) struct File(Vec<u8>);
 

@@ -14,6 +14,7 @@ use crate::documents::Decode;
 use crate::function::{Connector, Function};
 use crate::published::{Publisher, Target};
 use crate::sinks;
+use millpond::extend::ReceiverSourceHints;
 
 pub(crate) type Decoder = Box<dyn Fn(&RecordRef<'_>) -> Result<Datum, BoxError> + Send + Sync>;
 

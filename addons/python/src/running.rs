@@ -3,7 +3,8 @@
 use std::time::Duration;
 
 use crate::futures::Commit;
-use millpond::{BatchTime, Error, Result};
+use millpond::extend::RunningSupervision;
+use millpond::{BatchTime, Error};
 use pyo3::prelude::*;
 
 use crate::function::detached;

@@ -4,6 +4,15 @@ use std::rc::Rc;
 
 use crate::function::or_fail;
 use millpond::datum::Token;
+use millpond::extend::DerivedTable;
+use millpond::extend::GraphInputRules;
+use millpond::extend::GraphKeyForms;
+use millpond::extend::MirroredTable;
+use millpond::extend::RankedTable;
+use millpond::extend::StreamKeyForms;
+use millpond::extend::TableEdits;
+use millpond::extend::TableJoinParts;
+use millpond::extend::TableKeyForms;
 use millpond::schemas::value::Value;
 use millpond::schemas::{LACKS_EARLIER_ROW, is_unavailable};
 use millpond::source::{KeyedChange, RowEdit, Stamp};

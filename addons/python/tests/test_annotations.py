@@ -4,6 +4,7 @@ from dataclasses import dataclass
 from typing import TYPE_CHECKING
 
 import millpond as mp
+import pytest
 from millpond.testing import Pond
 
 if TYPE_CHECKING:
@@ -14,11 +15,10 @@ if TYPE_CHECKING:
 class Order:
     user: str
     cents: int
-    discount: Rational | None = None
     replaces: Order | None = None
 
 
-def test_classes_and_functions_may_name_types_that_are_not_imported():
+def test_a_class_may_name_itself_and_a_function_a_type_that_is_not_imported():
     def add(total: int, cents: Rational) -> int:
         return total + cents
 
@@ -31,3 +31,12 @@ def test_classes_and_functions_may_name_types_that_are_not_imported():
         pond.feed("orders", ['{"user": "ada", "cents": 5, "replaces": {"user": "ada", "cents": 2}}'])
         pond.tick()
         assert pond.output("out") == [("ada", 3)]
+
+
+def test_a_source_says_which_field_names_a_type_that_is_not_imported():
+    @dataclass
+    class Offer:
+        discount: Rational
+
+    with pytest.raises(TypeError, match="Offer.discount names something that its module lacks"):
+        Pond(lambda app: app.source("offers", mp.FileSource("offers"), Offer).print()).tick()

@@ -4,7 +4,6 @@ use std::fmt;
 use std::path::Path;
 use std::sync::Arc;
 
-use datafusion::DATAFUSION_VERSION;
 use datafusion::arrow::array::RecordBatch;
 use datafusion::arrow::datatypes::{Schema, SchemaRef};
 use datafusion::catalog::TableProvider;
@@ -22,6 +21,7 @@ use crate::files::{self, Provider};
 use crate::plans::{Catalog, Output, PLACE, Planned, Unparsed};
 use crate::query::label;
 use crate::records::{self, Input};
+use millpond::extend::GraphPacing;
 
 /// Rows with the number of their stream.
 type Chunks<'g> = DStream<'g, (usize, RecordBatch)>;
@@ -123,11 +123,6 @@ impl<'g> Tables<'g> {
     }
 
     /// States the default: numbers such as 2.50 in CSV and JSON files are decimals. For floats, use `csv_as` or `json_as`.
-    ///
-    /// ```no_run
-    /// let tables = millpond_sql::Tables::new().decimals().csv("prices", "prices.csv")?;
-    /// # Ok::<(), millpond::Error>(())
-    /// ```
     pub fn decimals(self) -> Self {
         self
     }
@@ -230,7 +225,7 @@ impl<'g> Tables<'g> {
 
     /// Plans a query, and returns the stream of its results. Files are read now, and kept in memory.
     ///
-    /// The checkpoint records the query, the version of DataFusion and a hash of each data set. If one of them has changed
+    /// The checkpoint records the query and a hash of each data set. If one of them has changed
     /// while batches must be replayed, the start is refused.
     ///
     /// # Errors
@@ -273,7 +268,7 @@ impl<'g> Tables<'g> {
     fn load(&self, sql: &str) -> Result<(Catalog, String)> {
         let session = self.session()?;
         let text = hash::key_hash(sql.as_bytes());
-        let mut description = format!("{} ({text:016x}), DataFusion {DATAFUSION_VERSION}", label(sql));
+        let mut description = format!("{} ({text:016x}), DataFusion", label(sql));
         let mut catalog = self.catalog(Vec::new());
         for (name, table) in &self.data_sets {
             let (table, identity) = load(&session, name, table)?;
@@ -333,7 +328,7 @@ impl<'g> Tables<'g> {
     }
 
     /// Like [`data_set`](Self::data_set), for rows that are columns already.
-    pub fn arrow_data_set(mut self, name: &str, schema: SchemaRef, chunks: Vec<RecordBatch>) -> Result<Self> {
+    pub fn arrow_data_set(mut self, name: &str, schema: SchemaRef, chunks: Vec<RecordBatch>) -> Result<Tables<'g>> {
         self.data_sets.push((name.into(), in_memory(name, schema.clone(), &schema, records::even(chunks)?)?));
         Ok(self)
     }

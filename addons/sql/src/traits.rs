@@ -2,7 +2,6 @@
 
 use std::sync::Arc;
 
-use datafusion::DATAFUSION_VERSION;
 use datafusion::arrow::array::RecordBatch;
 use datafusion::arrow::datatypes::Schema;
 use datafusion::common::plan_err;
@@ -145,7 +144,7 @@ impl BatchSource for Chunks {
         Ok(BatchInput {
             // A DataFrame has no other name, and two must not replace each other in the fingerprint.
             name: format!("DataFrame with {}", records::identity(&self.0)?),
-            content: BatchContent::Known(format!("DataFusion {DATAFUSION_VERSION}")),
+            content: BatchContent::Known("DataFusion".to_owned()),
             partitions: self.0.into_iter().map(|chunk| Arc::new(Chunks(vec![chunk])) as _).collect(),
         })
     }

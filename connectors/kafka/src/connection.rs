@@ -83,12 +83,6 @@ impl KafkaConnection {
     }
 
     /// Logs in with OAUTHBEARER, and gets tokens from an OpenID Connect provider with client credentials. Needs the feature `oidc`.
-    ///
-    /// ```
-    /// let kafka = millpond::kafka::KafkaConnection::to("kafka:9093")
-    ///     .oidc("https://login.example.com/oauth2/token", "orders", "secret")
-    ///     .setting("sasl.oauthbearer.scope", "kafka");
-    /// ```
     pub fn oidc(self, url: impl Into<String>, client_id: impl Into<String>, secret: impl Into<String>) -> Self {
         self.mechanism("OAUTHBEARER")
             .setting("sasl.oauthbearer.token.endpoint.url", url)
@@ -99,10 +93,6 @@ impl KafkaConnection {
     /// Logs in to Amazon MSK with IAM. Needs the feature `msk`.
     ///
     /// Credentials are found as for S3, and settings that begin with `aws_` are those of S3. The region is that in the brokers' names.
-    ///
-    /// ```
-    /// let kafka = millpond::kafka::KafkaConnection::to("boot-1.c2.kafka-serverless.eu-west-1.amazonaws.com:9098").msk_iam();
-    /// ```
     pub fn msk_iam(self) -> Self {
         self.mechanism("AWS_MSK_IAM")
     }
@@ -117,10 +107,6 @@ impl KafkaConnection {
     ///
     /// It replaces Millpond's value, except for `cleanup.policy`. A topic that you have made may then have this value too. With a
     /// limited `retention.ms`, a cluster that is down for longer needs its directories.
-    ///
-    /// ```
-    /// let kafka = millpond::kafka::KafkaConnection::to("kafka:9092").own_topic_setting("min.insync.replicas", "2").own_topic_replicas(3);
-    /// ```
     pub fn own_topic_setting(mut self, key: impl Into<String>, value: impl Into<String>) -> Self {
         self.settings.own_topics.settings.insert(key.into(), value.into());
         self

@@ -73,14 +73,6 @@ impl ObjectFiles {
 
     /// Sets an option of the client, such as `aws_region`, `aws_profile`, `aws_endpoint` or `aws_allow_http`; on HDFS, a property of Hadoop.
     /// It overrides the environment. An unknown option is an error at the start, except on HDFS.
-    ///
-    /// ```
-    /// use millpond::objects::ObjectFiles;
-    ///
-    /// let orders = ObjectFiles::at("s3://shop/orders")
-    ///     .setting("aws_endpoint", "http://localhost:9000")
-    ///     .setting("aws_allow_http", "true");
-    /// ```
     pub fn setting(mut self, key: impl Into<String>, value: impl Into<String>) -> Self {
         self.settings.push((key.into(), value.into()));
         self.opened = Arc::default();

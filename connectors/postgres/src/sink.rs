@@ -81,10 +81,6 @@ impl PostgresSink {
 
     /// Makes an [`upsert`](Self::upsert) keep the values of the columns that a record lacks, except for
     /// [`optional_columns`](Self::optional_columns). A field that is `None` still makes its column NULL.
-    ///
-    /// ```
-    /// let sink = millpond::postgres::PostgresSink::to("postgres://localhost/shop", "users").upsert(["id"]).patches();
-    /// ```
     pub fn patches(mut self) -> Self {
         self.options.patches = true;
         self

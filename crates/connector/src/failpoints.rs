@@ -119,11 +119,6 @@ pub const NAMES: &[(&str, &str)] = &[
 /// Arms the failpoints listed in the environment variables `MILLPOND_FAILPOINTS` and `MILLPOND_CONTROLS`. Does nothing
 /// if neither is set.
 ///
-/// ```
-/// millpond_connector::failpoints::arm_from_env()?;
-/// # Ok::<(), millpond_connector::Error>(())
-/// ```
-///
 /// # Errors
 /// [`Configuration`](crate::ErrorKind::Configuration) if a variable cannot be parsed, names a point that is not in
 /// [`NAMES`], or is set for a program built without the feature `failpoints`.

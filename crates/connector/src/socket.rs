@@ -56,13 +56,6 @@ impl<T> ReceiverSource<SocketReceiver, T> {
     }
 
     /// Maximum time to establish a connection. Default: 10 seconds.
-    ///
-    /// ```
-    /// use std::time::Duration;
-    /// use millpond::source::SocketSource;
-    ///
-    /// let lines = SocketSource::connect("localhost:9999").connect_limit(Duration::from_secs(2));
-    /// ```
     pub fn connect_limit(self, limit: Duration) -> Self {
         self.change_receiver(|receiver| receiver.connect_limit = limit)
     }

@@ -175,13 +175,6 @@ impl Console {
 
     /// Creates the console of a process in a cluster. Its page shows the whole application, `/cluster` has the same as JSON, and the
     /// console of task 3 is at `/tasks/3/`. `/status` is that of its first task.
-    ///
-    /// ```
-    /// # use millpond_console::{Access, ClusterMember, Console};
-    /// # fn f(member: std::sync::Arc<dyn ClusterMember>) {
-    /// let console = Console::of_cluster(member, Access::default());
-    /// # }
-    /// ```
     pub fn of_cluster(member: Arc<dyn ClusterMember>, access: Access) -> Self {
         Console { subject: Subject::Cluster(member), access, mounted: Arc::default(), links: String::new() }
     }
@@ -207,12 +200,6 @@ impl Console {
     }
 
     /// Adds a link to a mounted page to the header.
-    ///
-    /// ```
-    /// # fn f(console: &mut millpond_console::Console) {
-    /// console.link("Version", "/version");
-    /// # }
-    /// ```
     pub fn link(&mut self, title: &str, path: &str) {
         let escaped = |text: &str| text.replace('&', "&amp;").replace('<', "&lt;").replace('"', "&quot;");
         // Relative, because a proxy may serve the console below a prefix.

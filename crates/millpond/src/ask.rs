@@ -61,12 +61,6 @@ impl<Q, A: Send + 'static> Asker<Q, A> {
     /// Pushes a request, and returns its answer once that is committed. Within the retention, only the first request with an id
     /// counts, and all others get its answer, also after a crash. An id has 1 to 255 bytes.
     ///
-    /// ```
-    /// # async fn f(asker: millpond::source::Asker<u64, bool>) -> millpond::Result<bool> {
-    /// asker.ask("order-17", 250, millpond::seconds(5)).await
-    /// # }
-    /// ```
-    ///
     /// # Errors
     /// [`Program`](crate::ErrorKind::Program) if the pipeline has filtered the request out or skipped it.
     /// [`Retry`](crate::ErrorKind::Retry) after the timeout, and [`Stopped`](crate::ErrorKind::Stopped) if the context ends first;

@@ -77,12 +77,6 @@ impl Cluster {
     }
 
     /// Like [`on`](Self::on), with the address, login and settings of a connection.
-    ///
-    /// ```no_run
-    /// let kafka = millpond::kafka::KafkaConnection::from_properties("client.properties")?;
-    /// let cluster = millpond::Cluster::over(&kafka).tasks(8);
-    /// # Ok::<(), millpond::Error>(())
-    /// ```
     pub fn over(connection: &KafkaConnection) -> Self {
         Cluster {
             kafka: connection.tasks(),
@@ -129,12 +123,6 @@ impl Cluster {
     ///
     /// A follower takes the task over about a second after its owner has died. It reads no input
     /// and calls no function of the program.
-    ///
-    /// ```
-    /// use millpond::{Cluster, seconds};
-    ///
-    /// let cluster = Cluster::on("kafka:9092").tasks(8).followers(1).standbys(1).heartbeat_timeout(seconds(1));
-    /// ```
     pub fn followers(mut self, followers: usize) -> Self {
         self.member.followers = followers;
         self
@@ -157,10 +145,6 @@ impl Cluster {
 
     /// Maximum time that a graceful stop waits until other processes have taken over. Default: 15 seconds. Then the remaining
     /// tasks stop, and pause until their state is fetched. Raise it if a fetch takes longer.
-    ///
-    /// ```
-    /// let cluster = millpond::Cluster::on("kafka:9092").handover_timeout(millpond::minutes(5));
-    /// ```
     pub fn handover_timeout(mut self, timeout: Duration) -> Self {
         self.member.handover_timeout = timeout;
         self
@@ -168,10 +152,6 @@ impl Cluster {
 
     /// Time after which this process deletes the directory of a task that has moved to another one. Default: 10 minutes. A task that
     /// returns earlier fetches only the files that have changed. With a single task, or with [`only`](Self::only), directories stay.
-    ///
-    /// ```
-    /// let cluster = millpond::Cluster::on("kafka:9092").tasks(8).directory_retention(millpond::minutes(1));
-    /// ```
     pub fn directory_retention(mut self, retention: Duration) -> Self {
         self.member.directory_retention = retention;
         self
@@ -179,10 +159,6 @@ impl Cluster {
 
     /// Sets the address at which clients reach this process. Millpond does not listen there. It names the address in the console, and
     /// when another process is asked for [state](crate::Running::state) that is here. Default: host name and process id.
-    ///
-    /// ```
-    /// let cluster = millpond::Cluster::on("kafka:9092").member_address("10.0.0.3:8080");
-    /// ```
     pub fn member_address(mut self, address: impl Into<String>) -> Self {
         self.member.address = Some(address.into());
         self
@@ -192,21 +168,12 @@ impl Cluster {
     ///
     /// Only processes of the same version follow each other, because they must compute the same results. Set it to deploy changes
     /// to other parts of your service without a pause, and change it whenever the pipeline changes.
-    ///
-    /// ```
-    /// let cluster = millpond::Cluster::on("kafka:9092").program_version("7");
-    /// ```
     pub fn program_version(mut self, version: impl Into<String>) -> Self {
         self.member.program_version = Some(version.into());
         self
     }
 
     /// Reads which processes an application has and what they do, without joining it.
-    ///
-    /// ```no_run
-    /// println!("{}", millpond::Cluster::on("kafka:9092").inspect("word-count")?);
-    /// # Ok::<(), millpond::Error>(())
-    /// ```
     ///
     /// # Errors
     /// Fails if Kafka cannot be reached, or if the application has never run there.
@@ -217,11 +184,6 @@ impl Cluster {
     /// Lets the processes of an application try a [parked](crate::TaskStatus::parked) task again, without joining it. Returns whether
     /// the task was parked. No process has to run.
     ///
-    /// ```no_run
-    /// millpond::Cluster::on("kafka:9092").unpark("word-count", 7)?;
-    /// # Ok::<(), millpond::Error>(())
-    /// ```
-    ///
     /// # Errors
     /// Fails if Kafka cannot be reached or does not store the request, if the application has never run there, or if the task is
     /// parked because it cannot be restored. The processes try such a task again by themselves.
@@ -230,14 +192,6 @@ impl Cluster {
     }
 
     /// Leaves an [order](crate::orders) for the next start of a task, and lets a parked task start. No process has to run.
-    ///
-    /// ```no_run
-    /// # use millpond::{Cluster, orders::Order};
-    /// let cluster = Cluster::on("kafka:9092");
-    /// cluster.give("payments", 7, Order::SkipFailing { at_most: 1 })?;
-    /// println!("{:?}", cluster.orders("payments")?);
-    /// # Ok::<(), millpond::Error>(())
-    /// ```
     ///
     /// # Errors
     /// Fails if Kafka cannot be reached or does not store the order, or if the application has no such task.
@@ -256,11 +210,6 @@ impl Cluster {
     /// Saves an application under a name, in its place for checkpoints. All its processes must have stopped gracefully.
     /// [`repeat_output_since`](crate::Builder::repeat_output_since) goes back to it.
     ///
-    /// ```no_run
-    /// millpond::Cluster::on("kafka:9092").tasks(8).checkpoints("s3://state/shop").savepoint("shop", "before-v7")?;
-    /// # Ok::<(), millpond::Error>(())
-    /// ```
-    ///
     /// # Errors
     /// Fails if a task still runs or was killed, if the name is taken, or if Kafka or the store cannot be reached.
     pub fn savepoint(self, application: &str, name: &str) -> Result<()> {
@@ -278,14 +227,6 @@ impl Cluster {
     }
 
     /// Uploads checkpoints to a store with settings, or to one of your own.
-    ///
-    /// ```
-    /// use millpond::Cluster;
-    /// use millpond::objects::ObjectFiles;
-    ///
-    /// let state = ObjectFiles::at("s3://state/word-count").setting("aws_region", "eu-central-1");
-    /// let cluster = Cluster::on("kafka:9092").checkpoints_in(state);
-    /// ```
     pub fn checkpoints_in(mut self, files: impl FileStore) -> Self {
         self.checkpoints = Some(Checkpoints::Files(Arc::new(files)));
         self

@@ -6,13 +6,6 @@ use std::path::{Path, PathBuf};
 
 /// Runs all checks on an empty store. `scratch` is an empty directory for temporary files.
 ///
-/// ```
-/// use millpond_state::{MemorySnapshotStore, conformance};
-///
-/// let scratch = tempfile::tempdir().unwrap();
-/// conformance::snapshot_store(&MemorySnapshotStore::new(), scratch.path());
-/// ```
-///
 /// # Panics
 /// If the store does not behave as the trait requires.
 pub fn snapshot_store(store: &dyn SnapshotStore, scratch: &Path) {

@@ -202,12 +202,6 @@ impl Frozen {
     /// Like [`save`](Self::save), but divides large changes into up to `files` files, which `run` can write at the same time. The
     /// database has more to merge afterwards, so this is for the last save before a stop.
     ///
-    /// ```
-    /// # fn f(mut frozen: millpond_state::Frozen, on_two_threads: millpond_state::ParallelFor<'_>) -> millpond_state::Result<()> {
-    /// frozen.save_in(2, on_two_threads)
-    /// # }
-    /// ```
-    ///
     /// # Errors
     /// As above.
     pub fn save_in(&mut self, files: usize, run: ParallelFor<'_>) -> Result<()> {

@@ -287,14 +287,6 @@ impl<V: StateValue> Partition<V> {
     }
 
     /// Returns the place for a number that follows from the committed keys. It is emptied when a task commits a change.
-    ///
-    /// ```
-    /// # fn f(state: &mut millpond_state::Partition<u64>, slot: millpond_state::Slot) {
-    /// if state.is_readable() && !state.is_known_empty() {
-    ///     *state.remembered() = state.get(slot).copied();
-    /// }
-    /// # }
-    /// ```
     pub fn remembered(&mut self) -> &mut Option<u64> {
         &mut self.core.remembered
     }

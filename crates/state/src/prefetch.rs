@@ -54,11 +54,6 @@ pub fn prefetch_key<K: Any>(key: &K) {
 
 /// Asks the processor to load what a value of any type has on the heap: the line at each of its first words that looks like an address.
 /// A wrong guess costs a few cycles. Only x86-64 does this.
-///
-/// ```
-/// let bid = (7_u64, "a text that is copied or dropped soon".to_owned());
-/// millpond_state::prefetch_heap(&bid);
-/// ```
 #[inline(always)]
 pub fn prefetch_heap<T>(value: &T) {
     if const { std::mem::needs_drop::<T>() && align_of::<T>() >= align_of::<usize>() } {

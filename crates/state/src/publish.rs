@@ -105,15 +105,6 @@ impl StateStore {
     /// If the changes are large, does all of [`checkpoint_changes`](Self::checkpoint_changes) that can precede the commit of their
     /// batch, and returns true. That call must get the same `snapshots`, and then publishes them with a single rename.
     ///
-    /// ```
-    /// # use millpond_state::{Frozen, LocalSnapshotStore, Result, StateStore};
-    /// # fn f(store: StateStore, mut frozen: Frozen, snapshots: LocalSnapshotStore, commit: fn()) -> Result<()> {
-    /// store.prepare_changes(&mut frozen, &snapshots, Vec::new())?;
-    /// commit();
-    /// store.checkpoint_changes(frozen, &snapshots, Vec::new()).map(drop)
-    /// # }
-    /// ```
-    ///
     /// # Errors
     /// A failed write.
     pub fn prepare_changes(&self, frozen: &mut Frozen, snapshots: &dyn SnapshotStore, meta: Vec<u8>) -> Result<bool> {

@@ -337,14 +337,6 @@ impl OperatorRecord {
     }
 
     /// Returns whether 10 and 10.0 are two keys here, because the stored keys keep their trailing zeros.
-    ///
-    /// ```
-    /// use millpond_connector::codec::KeyCodec;
-    ///
-    /// fn codec_for(stored: &millpond_state::OperatorRecord, codec: KeyCodec) -> KeyCodec {
-    ///     if stored.has_exact_decimals(&codec) { codec.with_exact_decimals() } else { codec }
-    /// }
-    /// ```
     pub fn has_exact_decimals(&self, keys: &KeyCodec) -> bool {
         // The tasks of a cluster must agree, also those without keys, unless no such key could be stored.
         let is_old = self.schema.tracer < TRACER && (self.keys > 0 || keys.could_be_bincode());

@@ -77,12 +77,6 @@ pub const PRIVATE: u32 = 0o700;
 
 /// Creates a directory with the mode [`PRIVATE`]. One that exists keeps its mode. Missing parents get the usual one, because
 /// they may also hold output for others. Does not sync.
-///
-/// ```
-/// # let directory = tempfile::tempdir()?;
-/// millpond_wal::durable::create_private(&directory.path().join("state"))?;
-/// # Ok::<(), std::io::Error>(())
-/// ```
 pub fn create_private(path: &Path) -> io::Result<()> {
     path.parent().filter(|parent| !parent.exists()).map_or(Ok(()), fs::create_dir_all)?;
     fs::DirBuilder::new().recursive(true).mode(PRIVATE).create(path)

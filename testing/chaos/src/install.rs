@@ -63,12 +63,6 @@ impl Jars {
 /// Returns a directory for `PYTHONPATH` with a package from PyPI, whose programs are in `bin`. The first call on a machine
 /// downloads it.
 ///
-/// ```no_run
-/// let mut python = std::process::Command::new("python3");
-/// python.env("PYTHONPATH", millpond_chaos::python_package("psycopg", "3.3.11")?);
-/// # Ok::<(), millpond_chaos::broker::Error>(())
-/// ```
-///
 /// # Errors
 /// [`ErrorKind::Install`] if pip is missing, and [`ErrorKind::Failed`] with its message.
 pub fn python_package(name: &str, version: &str) -> Result<PathBuf> {
@@ -151,7 +145,7 @@ pub(crate) fn missing_or(error: std::io::Error, program: &str) -> Error {
             ErrorKind::Install,
             format!(
                 "{program} is not installed, and a test against a real server needs it. In Millpond's repository, run `make \
-                 setup`; for Kafka on Debian: apt-get install default-jre-headless maven (Java 17 or newer)"
+                 setup`; Kafka needs Maven, and Java 25 or newer"
             ),
         ),
         std::io::ErrorKind::TimedOut => {

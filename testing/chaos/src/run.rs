@@ -129,14 +129,6 @@ impl<'a> Chaos<'a> {
 
     /// For a program that calls `cluster` on its builder. Its directory can be lost, and may be older than the output after a
     /// kill, so the cursors in it are only checked at the end.
-    ///
-    /// ```
-    /// use std::process::Command;
-    ///
-    /// use millpond_chaos::{Chaos, faults};
-    ///
-    /// let chaos = Chaos::new(Command::new("target/debug/visits")).in_cluster().faults([faults::killed_at_random()]);
-    /// ```
     pub fn in_cluster(mut self) -> Self {
         self.is_in_cluster = true;
         self

@@ -7,5 +7,6 @@ pub(crate) mod faulty_store;
 pub(crate) mod log;
 pub(crate) mod lost_machines;
 pub(crate) mod rescale;
+mod same_handles;
 pub(crate) mod takeovers;
 pub(crate) mod tasks;

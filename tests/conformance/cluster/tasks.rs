@@ -23,6 +23,11 @@ use crate::support::LIMIT;
 pub(crate) struct Lines(Arc<Mutex<BTreeMap<String, Vec<String>>>>);
 
 impl Lines {
+    /// Makes the partitions exist before they have lines.
+    pub(crate) fn add_partitions(&self) {
+        self.0.lock().expect("nobody panicked").extend((0..5).map(|number| (format!("lines-{number}"), Vec::new())));
+    }
+
     /// Adds lines to partitions in turn.
     pub(crate) fn write(&self, lines: impl IntoIterator<Item = String>) {
         let mut partitions = self.0.lock().expect("nobody panicked");

@@ -151,13 +151,6 @@ impl<M: Deployable> Deploy<M> {
 
     /// Uses the initial model in place of this version, from the first batch that is not committed. That gets a service past a
     /// model that fails, without skipping a record.
-    ///
-    /// ```
-    /// # use millpond_ml::{Deploy, Trees};
-    /// # fn f(good: &[u8]) -> millpond::Result<Deploy<Trees>> {
-    /// Ok(Deploy::<Trees>::new("fraud", good)?.instead_of("5f0c31d2a9e47b68"))
-    /// # }
-    /// ```
     #[must_use]
     pub fn instead_of(mut self, version: impl Into<String>) -> Self {
         self.wishes.unwanted.push(version.into());

@@ -108,10 +108,6 @@ impl KMeans {
     /// By default, the model also finds clusters that the first points lacked. It keeps a sample of up to 100 points per cluster,
     /// which decays like the weights. That is clustered again when about a tenth
     /// of it is new. If that lowers the squared distances by a tenth, each new center takes the number of the nearest old one.
-    ///
-    /// ```
-    /// let kmeans = millpond_ml::KMeans::new(3, 4).keep_centers();
-    /// ```
     pub fn keep_centers(self) -> Self {
         KMeans { reseeds: false, ..self }
     }

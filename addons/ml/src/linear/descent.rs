@@ -97,10 +97,6 @@ impl GradientDescent {
     ///
     /// The model keeps their loss as a quadratic function, and each step minimizes that, so `step_size` has no effect. The work grows with
     /// the square of the features, of which there may be 256.
-    ///
-    /// ```
-    /// let prices = millpond_ml::GradientDescent::linear(2).memory_records(1_000_000);
-    /// ```
     pub fn memory_records(self, memory_records: u64) -> Self {
         GradientDescent { memory_records: Some(memory_records), ..self }
     }

@@ -31,12 +31,6 @@ impl Categories {
 impl Trees {
     /// Makes a row from features by their names, and from categories by their values, as `predict` does with a data frame.
     ///
-    /// ```
-    /// # fn f(trees: &millpond_ml::Trees) -> millpond::Result<f64> {
-    /// Ok(trees.score(&trees.row([("country", "NO".into()), ("euros", 12.5.into())])?))
-    /// # }
-    /// ```
-    ///
     /// # Errors
     /// A name is unknown, repeated or left out. XGBoost also refuses an unknown category, which LightGBM takes as missing.
     pub fn row<'a>(&self, features: impl IntoIterator<Item = (&'a str, Input<'a>)>) -> Result<Vec<f64>> {

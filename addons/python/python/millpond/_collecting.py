@@ -1,5 +1,7 @@
 """The operators of `DStream` that keep many values for each key."""
 
+from __future__ import annotations
+
 import bisect
 import heapq
 from collections.abc import Callable, Iterator

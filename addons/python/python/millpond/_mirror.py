@@ -1,5 +1,7 @@
 """Turns the changes of a table into the records of a sink that keeps a copy of it."""
 
+from __future__ import annotations
+
 from collections import Counter
 from collections.abc import Mapping
 from typing import TYPE_CHECKING, Any

@@ -1,5 +1,7 @@
 """The operators of `DStream` that deal with the world outside the pipeline."""
 
+from __future__ import annotations
+
 import asyncio
 import inspect
 from collections.abc import Awaitable, Callable

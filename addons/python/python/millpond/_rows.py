@@ -74,7 +74,7 @@ def _field(name: str, annotation: Any, has_default: bool = False) -> Field:
 def _choices(options: list[Any]) -> tuple[str, ...]:
     only, *others = [one for one in options if one is not type(None)] or [None]
     if isinstance(only, enum.EnumMeta):
-        texts = [member.value for member in only.__members__.values()]
+        texts = [member.value for member in typing.cast(type[enum.Enum], only)]
     else:
         texts = list(typing.get_args(only)) if typing.get_origin(only) is typing.Literal else []
     return () if others else tuple(text for text in texts if type(text) is str)

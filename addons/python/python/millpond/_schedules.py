@@ -1,5 +1,7 @@
 """Runs a pipeline under several schedules, and compares its final results."""
 
+from __future__ import annotations
+
 from collections import Counter
 from collections.abc import Callable
 from typing import TYPE_CHECKING, Any

@@ -1,5 +1,7 @@
 """Sources and sinks for files, object stores, sockets and Postgres. Those for Kafka are in `millpond.kafka`."""
 
+from __future__ import annotations
+
 import os
 import re
 from collections.abc import Callable, Mapping, Sequence

@@ -1,5 +1,7 @@
 """`Grouped`: aggregates over the groups of a table, from its rows with weights."""
 
+from __future__ import annotations
+
 import copy
 import itertools
 from collections.abc import Callable

@@ -71,7 +71,7 @@ class _Groups:
             self._groups.close()
 
 
-class PartitionedLog[T](Protocol[T]):
+class PartitionedLog[T](Protocol):
     """A connection to records that have a partition and an offset. Offsets rise, and may have gaps. It may have a method `close`."""
 
     def partitions(self) -> Iterable[str]:

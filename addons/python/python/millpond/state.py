@@ -1,5 +1,7 @@
 """`LiveState`: reads the state of a running application."""
 
+from __future__ import annotations
+
 import dataclasses
 import heapq
 from collections.abc import Callable, Iterable

@@ -1,5 +1,7 @@
 """`DStream`: a stream of batches, and its operators."""
 
+from __future__ import annotations
+
 import functools
 from collections.abc import Callable, Iterable, Mapping
 from datetime import datetime

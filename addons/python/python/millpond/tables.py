@@ -1,5 +1,7 @@
 """`Table`: the newest row of each key."""
 
+from __future__ import annotations
+
 import functools
 from collections.abc import Callable
 from datetime import datetime

@@ -12,6 +12,8 @@ use super::output::Output;
 use crate::arguments::Arguments;
 use crate::graph::{Stream, Streams, parts};
 use crate::{events, files, keys};
+use millpond::extend::GraphReadings;
+use millpond_sql::extend::ArrowTables;
 
 pub(crate) fn apply<'g>(graph: &Graph<'g>, node: &Arguments<'_>, streams: &mut Streams<'g>) -> Result<Stream<'g>> {
     let mut inputs = Vec::new();

@@ -33,7 +33,7 @@ YEAR_NS = 365 * 86_400 * 10**9
 
 def build_clock(directory, shift_ns=0):
     """Returns a library that shifts the clock of a process by its variable `shift_ns`."""
-    library, clock = directory / "clock.so", HERE.parents[2] / "chaos/preload/clock.c"
+    library, clock = directory / "clock.so", HERE.parents[3] / "testing/chaos/preload/clock.c"
     command = ["cc", "-shared", "-fPIC", f"-DSHIFT_NS={shift_ns}", "-o", library, clock, HERE / "shift.c", "-ldl"]
     subprocess.run(command, check=True)
     return library

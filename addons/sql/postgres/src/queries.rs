@@ -27,9 +27,9 @@ tokio::task_local! {
     pub static FORMAT: Format;
 }
 
-pub struct Queries(pub StateTables);
+pub(crate) struct Queries(pub(crate) StateTables);
 
-pub fn to_postgres(error: millpond::Error) -> PgWireError {
+pub(crate) fn to_postgres(error: millpond::Error) -> PgWireError {
     let sqlstate = match error.kind() {
         ErrorKind::Configuration => "42000",
         ErrorKind::Program => "22000",

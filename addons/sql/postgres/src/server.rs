@@ -36,7 +36,7 @@ const MAX_CONNECTIONS: usize = 32;
 const STACK_BYTES: usize = 256 << 20;
 
 /// Serves until the runtime is dropped.
-pub fn start(listener: std::net::TcpListener, tables: StateTables) -> Result<Runtime, millpond::BoxError> {
+pub(crate) fn start(listener: std::net::TcpListener, tables: StateTables) -> Result<Runtime, millpond::BoxError> {
     // Clients expect that names without quotes are folded to lower case.
     tables.session().state_ref().write().config_mut().options_mut().sql_parser.enable_ident_normalization = true;
     setup_pg_catalog(tables.session(), "millpond", Arc::new(AuthManager::default()))?;

@@ -51,7 +51,7 @@ impl PhysicalOptimizerRule for ReadInOrder {
     }
 }
 
-/// DataFusion 54.2 does not find the `order by` of a query with a scalar subquery, and can remove the sort as unnecessary.
+/// DataFusion does not find the `order by` of a query with a scalar subquery, and can remove the sort as unnecessary.
 fn keep_order_by(plan: Plan, options: &ConfigOptions) -> Result<Plan> {
     if plan.downcast_ref::<ScalarSubqueryExec>().is_none() {
         return Ok(plan);

@@ -10,6 +10,7 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 
 use super::layouts::{Layout, Origin, Path};
+use millpond::extend::SavedStateRows;
 
 pub(super) type Row<'a> = [Cow<'a, [u8]>];
 /// The encoded key that owns a page, and the number of the page.

@@ -1,5 +1,6 @@
 //! Which tables each kind of operator has, and where their columns are in its stored rows (docs/formats-state.md).
 
+use millpond::extend::SavedStateRows;
 use millpond::extend::codec::{Leaf, Shape, Special, Structure, Type};
 use millpond::inspect::{SavedOperator, SavedState};
 

@@ -27,6 +27,7 @@ use millpond::{Error, Result, Running};
 
 use self::worker::{Job, Slots};
 use crate::engine;
+use millpond::extend::RunningCheckpoints;
 
 pub use format::Format;
 pub use rows::Rows;

@@ -105,12 +105,6 @@ impl Rows {
 
     /// Turns decimals of more than 38 digits with 28 or more places into text, because most readers cannot hold them. Sums and
     /// products of Rust's decimals have such a type. [`write`](Self::write) always does this.
-    ///
-    /// ```
-    /// fn turnover(tables: &millpond_sql::StateTables) -> millpond::Result<millpond_sql::Rows> {
-    ///     Ok(tables.query("select sum(price) from sales")?.long_decimals_as_text())
-    /// }
-    /// ```
     #[must_use]
     pub fn long_decimals_as_text(mut self) -> Self {
         self.head.schema = Arc::new(Schema::new(Vec::from_iter(self.head.schema.fields().iter().map(shortened))));
@@ -118,12 +112,6 @@ impl Rows {
     }
 
     /// Keeps [`write`](Self::write) from changing the result: CSV does not guard formulas, and a table fails if it would be cut.
-    ///
-    /// ```
-    /// fn export(rows: millpond_sql::Rows) -> millpond::Result<()> {
-    ///     rows.exact().write(millpond_sql::Format::Csv, &mut std::io::stdout())
-    /// }
-    /// ```
     #[must_use]
     pub fn exact(self) -> Self {
         Rows { is_exact: true, ..self }

@@ -15,6 +15,7 @@ use super::keys::summary::summarize;
 use super::keys::totals::Groups;
 use super::row::{Change, Row};
 use crate::engine::{external, failed};
+use millpond::extend::StreamPieces;
 
 /// Chunks are joined until they take this much memory, or have 8,192 rows.
 const JOINED_BYTES: usize = 1 << 20;
@@ -23,6 +24,7 @@ const ROW_WEIGHT: usize = JOINED_BYTES / 8192;
 /// Changes as columns.
 #[derive(Clone, Debug)]
 pub struct Chunk {
+    /// The rows, as columns.
     pub rows: RecordBatch,
     /// A step that drops or repeats rows does the same with these, and does not read them.
     pub weights: Vec<i64>,

@@ -27,6 +27,7 @@ use serde::de::DeserializeOwned;
 
 use crate::engine::{self, Table, checks, failed, refused};
 use crate::records::Input;
+use millpond::extend::DerivedTable;
 
 use crate::tables::Tables;
 use edge::Edge;
@@ -145,6 +146,7 @@ impl<'g> Views<'g> {
 
 /// The same for records whose columns are known only at run time. This is public for the Python package.
 impl<'g> Views<'g> {
+    /// Like `stream`, for records that a function turns into columns.
     pub fn stream_as<T: Send + 'static>(
         self,
         name: &str,
@@ -158,6 +160,7 @@ impl<'g> Views<'g> {
         self.appending(name, schema, edge)
     }
 
+    /// Like `events`, for records that a function turns into columns.
     pub fn events_as<T: Send + 'static>(
         self,
         name: &str,
@@ -168,6 +171,7 @@ impl<'g> Views<'g> {
         self.appending(name, schema, Edge::of_events(events, convert))
     }
 
+    /// Like `table`, for rows that a function turns into columns.
     pub fn table_as<K: Key + Clone, R: Value>(
         mut self,
         name: &str,
@@ -196,6 +200,7 @@ impl<'g> Views<'g> {
         self
     }
 
+    /// Plans a view whose rows have no Rust type.
     pub fn untyped(self, name: &str, sql: &str) -> Result<UntypedView<'g>> {
         self.build(name, sql).map_err(|error| error.context(format!("view `{name}`")))
     }

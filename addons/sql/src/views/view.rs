@@ -23,6 +23,10 @@ use super::plan::columns::{Columns, Id, digest};
 use super::row::{self, Change, Row, VERSION};
 use crate::engine::{CHUNK_ROWS, failed, refused};
 use crate::records::{Input, Mapping};
+use millpond::extend::DerivedTable;
+use millpond::extend::Retractions;
+use millpond::extend::StreamPieces;
+use millpond::extend::ViewChanges;
 
 /// A planned query whose rows are of type `T`. [`Views::view`](crate::Views::view) creates it, and has an example.
 #[must_use = "choose the form of the result: table, stream or weighted"]
@@ -133,6 +137,7 @@ pub struct UntypedView<'g> {
 }
 
 impl<'g> UntypedView<'g> {
+    /// Returns its columns.
     pub fn schema(&self) -> SchemaRef {
         self.schema.clone()
     }
@@ -142,10 +147,12 @@ impl<'g> UntypedView<'g> {
         self.read.contains(&(input, column))
     }
 
+    /// Returns whether it never changes or removes a row.
     pub fn only_appends(&self) -> bool {
         self.flow.facts.only_appends
     }
 
+    /// Declares the columns that tell its rows apart.
     pub fn key(self, names: impl IntoIterator<Item = impl AsRef<str>>) -> Result<Self> {
         let position = |name: &str| {
             self.schema
@@ -158,12 +165,14 @@ impl<'g> UntypedView<'g> {
         })
     }
 
+    /// Returns the places of those columns.
     pub fn key_columns(&self) -> Result<&[usize]> {
         let what = "a table needs a key, and no columns of the result are known to be unique. Select those of `group by`, the `key` of \
                     a table or the `row_number()`; or name some with `key`; or take the changes with `weighted`";
         self.key.as_deref().ok_or_else(|| self.at(Error::configuration(what)))
     }
 
+    /// Returns the rows of a view that only appends.
     pub fn stream(self) -> Result<DStream<'g, RecordBatch>> {
         if !self.only_appends() {
             return Err(self.at(Error::configuration(
@@ -187,6 +196,7 @@ impl<'g> UntypedView<'g> {
         Ok(self.weighted()?.try_map_pieces(move |chunks| chunks.into_iter().flat_map(copies)))
     }
 
+    /// Returns its changes, each with a weight.
     pub fn weighted(self) -> Result<DStream<'g, Chunk>> {
         let (schema, all) = (self.schema(), Vec::from_iter(0..self.schema.fields().len()));
         let named = move |schema: SchemaRef| {

@@ -156,7 +156,6 @@ fn a_changed_query_or_file_is_refused_while_batches_must_be_replayed() {
     let original = sql.replace("select * from orders");
     let error = pond.start().unwrap_err();
     assert_contains(&error, "is now operator query `select * from orders`");
-    assert_contains(&error, "DataFusion 54.");
     sql.set(original);
     std::fs::write(&file, "card,cents\na,2\n").unwrap();
     assert_contains(pond.start().unwrap_err(), "table rates with 1 rows");

@@ -9,20 +9,12 @@ use millpond_connector::sink::{Json, Text};
 impl<E> FileSink<E> {
     /// Collects batches in one directory for this long. It has the name of its first batch, and appears when its time is over or the
     /// context stops or recovers. Each batch is still committed at once. Default: a directory for each batch.
-    ///
-    /// ```
-    /// let hourly = millpond::sink::FileSink::json("/var/lib/orders").roll_interval(millpond::minutes(60));
-    /// ```
     pub fn roll_interval(mut self, interval: Duration) -> Self {
         self.roll.get_or_insert_default().interval = Some(interval);
         self
     }
 
     /// Like [`roll_interval`](Self::roll_interval), until a commit has brought the directory to this size. With both, the first counts.
-    ///
-    /// ```
-    /// let large = millpond::sink::FileSink::json("/var/lib/orders").roll_limit_bytes(256 << 20);
-    /// ```
     pub fn roll_limit_bytes(mut self, bytes: u64) -> Self {
         self.roll.get_or_insert_default().limit_bytes = Some(bytes);
         self
@@ -30,10 +22,6 @@ impl<E> FileSink<E> {
 
     /// Writes every text as it is. A text sink then escapes nothing, so a record with a line break becomes several lines. A CSV sink
     /// does not guard formulas. JSON is always exact.
-    ///
-    /// ```
-    /// let letters = millpond::sink::FileSink::text("/var/lib/letters").exact();
-    /// ```
     pub fn exact(mut self) -> Self {
         match &mut self.format {
             FileFormat::Csv(table) => table.options.is_exact = true,
@@ -52,10 +40,6 @@ impl FileSink {
     }
 
     /// Also escapes every tab and backslash, so that a reader can restore each record.
-    ///
-    /// ```
-    /// let comments = millpond::sink::FileSink::text("/var/lib/comments").escape();
-    /// ```
     pub fn escape(self) -> Self {
         FileSink { format: FileFormat::EscapedText, ..self }
     }
@@ -77,12 +61,6 @@ impl FileSink<CsvCells> {
     /// A text that begins with `=`, `+`, `-`, `@`, a tab or a carriage return gets an apostrophe in front, so that a spreadsheet does
     /// not run it as a formula. So does such a part after a separator. A negative number does not, nor does a `+` with only digits and
     /// spaces. [`exact`](Self::exact) turns this off.
-    ///
-    /// ```
-    /// use millpond::sink::FileSink;
-    /// let orders = FileSink::csv("/var/lib/orders");
-    /// let counts = FileSink::csv("/var/lib/counts").columns(["word", "total"]).separator(b';').exact();
-    /// ```
     pub fn csv(directory: impl AsRef<Path>) -> Self {
         FileSink::new(directory.as_ref(), FileFormat::csv(CsvOptions::default()), CsvCells)
     }

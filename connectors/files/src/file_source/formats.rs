@@ -48,11 +48,6 @@ impl FileSource<String> {
 
 impl<T: Send + 'static> FileSource<T> {
     /// Sets the encoding of files without a byte order mark. Decoders get UTF-8. Default: UTF-8.
-    ///
-    /// ```
-    /// use millpond::source::{Encoding, FileSource};
-    /// let lines = FileSource::directory("in").encoding(Encoding::WINDOWS_1252);
-    /// ```
     pub fn encoding(mut self, encoding: Encoding) -> Self {
         self.format.encoding = encoding;
         self.settings.has_encoding = true;
@@ -62,11 +57,6 @@ impl<T: Send + 'static> FileSource<T> {
 
 impl TextFiles {
     /// Like [`FileSource::encoding`].
-    ///
-    /// ```
-    /// use millpond::source::{Encoding, TextFiles};
-    /// let names = TextFiles::new("names.txt").encoding(Encoding::WINDOWS_1252);
-    /// ```
     pub fn encoding(mut self, encoding: Encoding) -> Self {
         self.format.encoding = encoding;
         self

@@ -23,8 +23,11 @@ use tempfile::TempDir;
 use super::*;
 use crate::testing::{Collected, ManualClock, collect, started_with};
 use millpond_connector::clock::Clock;
+use millpond_connector::cluster::Task;
 use millpond_connector::files::StoredFile;
+use millpond_connector::source::{Admin, Pacing, Plan, Source};
 use millpond_connector::source::{PartitionPosition, PlanRequest, SourceEvent, SourceEvents};
+use millpond_connector::time::BatchTime;
 
 struct Folder(TempDir);
 

@@ -12,7 +12,7 @@
 mod compression;
 mod csv;
 mod cursor;
-mod encoding;
+pub(crate) mod encoding;
 mod ends;
 mod json;
 mod piece;

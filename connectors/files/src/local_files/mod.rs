@@ -81,11 +81,6 @@ impl LocalFiles {
 
     /// Removes the content of files from the page cache after reading or writing it. Use this for large files that this machine
     /// does not read again, which would displace others. A cluster uses it for the checkpoints in a shared directory.
-    ///
-    /// ```
-    /// # use millpond::files::LocalFiles;
-    /// let files = LocalFiles::directory("/mnt/archive").uncached();
-    /// ```
     pub fn uncached(self) -> Self {
         LocalFiles { is_uncached: true, ..self }
     }

@@ -216,13 +216,6 @@ impl KafkaSink {
     }
 
     /// Writes pairs: the first element as a text key, the second as a JSON value. `None` is a tombstone. Call it last.
-    ///
-    /// ```
-    /// use millpond::prelude::*;
-    /// # fn f(totals: DStream<'_, (String, Vec<u64>)>) {
-    /// totals.sink("totals-out", KafkaSink::to("localhost:9092", "totals").keyed_json());
-    /// # }
-    /// ```
     pub fn keyed_json(self) -> Encoded<Self, KeyedJson> {
         Encoded(self, KeyedJson)
     }

@@ -23,10 +23,6 @@ const STEP: Duration = Duration::from_millis(20);
 impl KafkaSink {
     /// Writes without transactions, so readers see the output since the last checkpoint again after a crash. The sink then needs no
     /// transactional id and no cursor topic. It waits up to `broker_timeout` until all replicas in sync have a batch.
-    ///
-    /// ```
-    /// let sink = millpond_kafka::KafkaSink::to("kafka:9092", "alerts").at_least_once().json();
-    /// ```
     pub fn at_least_once(mut self) -> Self {
         self.plain = Some(Plain::default());
         self

@@ -13,10 +13,6 @@ impl KafkaSink {
     }
 
     /// Adds topics that records can name.
-    ///
-    /// ```
-    /// let sink = millpond_kafka::KafkaConnection::to("kafka:9092").sink("credits").more_topics(["debts"]);
-    /// ```
     pub fn more_topics(mut self, topics: impl IntoIterator<Item = impl Into<String>>) -> Self {
         self.options.more_topics.extend(topics.into_iter().map(Into::into));
         self

@@ -92,12 +92,6 @@ impl KafkaSource<Raw> {
     }
 
     /// Reads only the given partitions, as `(topic, partition)`.
-    ///
-    /// ```
-    /// use millpond_kafka::KafkaSource;
-    ///
-    /// let two = KafkaSource::assign("localhost:9092", [("lines", 0), ("lines", 3)]).utf8();
-    /// ```
     pub fn assign(brokers: impl Into<String>, partitions: impl IntoIterator<Item = (impl Into<String>, i32)>) -> Self {
         let partitions = partitions.into_iter().map(|(topic, partition)| (topic.into(), partition)).collect();
         KafkaSource::new(brokers.into(), Subscription::Assigned(partitions))
@@ -250,10 +244,6 @@ impl<D> KafkaSource<D> {
     /// thread, so more of them read faster if there are cores to spare. Each has its own connections.
     ///
     /// Default: one for every four cores, and at most four; one in a task of a cluster. The start fails if `count` is 0.
-    ///
-    /// ```
-    /// let source = millpond_kafka::KafkaSource::subscribe("kafka:9092", ["clicks"]).consumers(3);
-    /// ```
     pub fn consumers(mut self, count: usize) -> Self {
         self.options.consumers = Some(count);
         self

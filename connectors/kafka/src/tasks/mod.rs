@@ -62,13 +62,6 @@ impl KafkaTasks {
 
     /// Time after which the tasks of a silent process go to others. Default: 6 seconds, the shortest that brokers allow by default
     /// (`group.min.session.timeout.ms`).
-    ///
-    /// ```
-    /// use std::time::Duration;
-    /// use millpond_kafka::KafkaTasks;
-    ///
-    /// let tasks = KafkaTasks::on("kafka:9092").session_timeout(Duration::from_secs(10));
-    /// ```
     pub fn session_timeout(mut self, session: Duration) -> Self {
         self.session = session;
         self

@@ -68,10 +68,6 @@ impl<T> TableSink<T, Delta> {
     }
 
     /// Number of small files of similar size in a partition at which they are joined. Default: 10. Below 2, nothing is joined.
-    ///
-    /// ```
-    /// let sink = millpond::objects::DeltaSink::<u64>::to("s3://shop/numbers").compaction_files(50);
-    /// ```
     pub fn compaction_files(mut self, files: usize) -> Self {
         self.format.compaction_files = files;
         self

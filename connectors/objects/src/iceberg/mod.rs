@@ -75,11 +75,6 @@ impl<T> TableSink<T, Iceberg> {
     }
 
     /// Gets tokens for the catalog by OAuth 2 with client credentials, and a new one when the catalog refuses the last one.
-    ///
-    /// ```
-    /// let sink = millpond::objects::IcebergSink::<u64>::to("https://catalog.example", "shop.numbers")
-    ///     .oauth("https://login.example/token", "shop", "SECRET", "catalog");
-    /// ```
     pub fn oauth(mut self, token_url: &str, client_id: &str, client_secret: &str, scope: &str) -> Self {
         self.format.oauth = Some([token_url, client_id, client_secret, scope].map(str::to_owned));
         self

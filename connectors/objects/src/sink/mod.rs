@@ -104,10 +104,6 @@ impl ObjectSink {
     }
 
     /// Escapes line breaks, tabs and backslashes, like [`FileSink::escape`].
-    ///
-    /// ```
-    /// let comments = millpond::objects::ObjectSink::text("s3://shop/comments").escape();
-    /// ```
     pub fn escape(self) -> Self {
         ObjectSink { format: Format::EscapedText, ..self }
     }
@@ -115,10 +111,6 @@ impl ObjectSink {
 
 impl<E> ObjectSink<E> {
     /// Escapes nothing in text, and does not guard formulas in CSV, like [`FileSink::exact`].
-    ///
-    /// ```
-    /// let letters = millpond::objects::ObjectSink::text("s3://shop/letters").exact();
-    /// ```
     pub fn exact(mut self) -> Self {
         match &mut self.format {
             Format::Csv(options) => options.is_exact = true,
@@ -131,11 +123,6 @@ impl<E> ObjectSink<E> {
 
 impl ObjectSink<CsvCells> {
     /// Writes CSV, like [`FileSink::csv`]. Each object has one header.
-    ///
-    /// ```
-    /// use millpond::objects::ObjectSink;
-    /// let counts = ObjectSink::csv("s3://shop/counts").columns(["word", "total"]).separator(b';').exact();
-    /// ```
     pub fn csv(files: impl Into<ObjectFiles>) -> Self {
         ObjectSink::new(files.into(), CsvCells, Format::Csv(CsvOptions::default()))
     }

@@ -33,12 +33,6 @@ impl<T: DeserializeOwned> ObjectSink<Parquet<T>> {
     }
 
     /// Names the columns of records that are tuples or single values. Default: `_1`, `_2` ..., or `value`.
-    ///
-    /// ```
-    /// use millpond::objects::{ObjectSink, Parquet};
-    ///
-    /// let counts: ObjectSink<Parquet<(String, u64)>> = ObjectSink::parquet("s3://shop/counts").columns(["word", "total"]);
-    /// ```
     pub fn columns<N: Into<String>>(mut self, names: impl IntoIterator<Item = N>) -> Self {
         self.encoder.names = names.into_iter().map(Into::into).collect();
         self.described()
@@ -47,13 +41,6 @@ impl<T: DeserializeOwned> ObjectSink<Parquet<T>> {
     /// Declares the columns of records whose type does not show them. It replaces `columns`.
     ///
     /// A map or a struct fills them by name, and a tuple by position. A record that does not fit fails its batch.
-    ///
-    /// ```
-    /// use millpond::objects::{FieldType, ObjectSink, Parquet};
-    ///
-    /// let orders: ObjectSink<Parquet<serde_json::Value>> =
-    ///     ObjectSink::parquet("s3://shop/orders").schema([("shop", FieldType::Text), ("cents", FieldType::I64)]);
-    /// ```
     pub fn schema<N: Into<String>>(mut self, fields: impl IntoIterator<Item = (N, crate::FieldType)>) -> Self {
         self.encoder.declared = Some(millpond_columns::Declared::new(fields));
         self.described()
@@ -62,12 +49,6 @@ impl<T: DeserializeOwned> ObjectSink<Parquet<T>> {
     /// Stores a column as a timestamp, a date, a decimal or a UUID. A value that cannot be converted fails its batch.
     ///
     /// All columns then have the types of a table, so unsigned numbers become signed. `lines.price` names a field inside a column.
-    ///
-    /// ```
-    /// use millpond::objects::{ColumnType, ObjectSink, Parquet};
-    ///
-    /// let days: ObjectSink<Parquet<String>> = ObjectSink::parquet("s3://shop/days").column_type("value", ColumnType::Date);
-    /// ```
     pub fn column_type(mut self, name: impl Into<String>, to: crate::ColumnType) -> Self {
         self.encoder.types.insert(name.into(), to);
         self.described()

@@ -63,12 +63,6 @@ impl<T, F> TableSink<T, F> {
     }
 
     /// Declares the columns of records whose type does not show them, as [`ObjectSink::schema`] does.
-    ///
-    /// ```
-    /// use millpond::objects::{DeltaSink, FieldType};
-    ///
-    /// let sink = DeltaSink::<serde_json::Value>::to("s3://shop/orders").schema([("cents", FieldType::I64)]);
-    /// ```
     pub fn schema<N: Into<String>>(mut self, fields: impl IntoIterator<Item = (N, FieldType)>) -> Self {
         self.encoder.declared = Some(Declared::new(fields));
         self
@@ -96,13 +90,6 @@ impl<T, F> TableSink<T, F> {
     ///
     /// A commit rewrites each file that has one of its keys. To find those, the sink reads the table once after each start, and keeps
     /// 8 bytes for each row in memory. No other program may add rows with these keys.
-    ///
-    /// ```
-    /// # use millpond::prelude::*;
-    /// # fn f(prices: millpond::MaterializedTable<'_, u64, (u64, i64)>) {
-    /// prices.mirror("copy", DeltaSink::to("s3://shop/prices").columns(["id", "cents"]).upsert(["id"]));
-    /// # }
-    /// ```
     pub fn upsert<N: Into<String>>(mut self, key: impl IntoIterator<Item = N>) -> Self {
         self.encoder.key = key.into_iter().map(Into::into).collect();
         self

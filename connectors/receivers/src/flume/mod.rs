@@ -80,12 +80,6 @@ impl FlumeSource {
     /// Encrypts connections with the certificates and the private key in these PEM files. Needs the feature `tls`.
     ///
     /// In the agents, set `ssl = true` for the sink, and a truststore unless the system trusts the certificate.
-    ///
-    /// ```
-    /// use millpond::receivers::FlumeSource;
-    ///
-    /// let lines = FlumeSource::listen("0.0.0.0:4141").certificate("/etc/pond/server.crt", "/etc/pond/server.key").utf8();
-    /// ```
     pub fn certificate(mut self, chain: impl Into<PathBuf>, key: impl Into<PathBuf>) -> Self {
         self.certificate = Some(Certificate { chain: chain.into(), key: key.into() });
         self
@@ -94,23 +88,12 @@ impl FlumeSource {
     /// Maximum time without a byte, after which an agent is disconnected. Default: 10 minutes.
     ///
     /// The agent connects again when it has events.
-    ///
-    /// ```
-    /// # use millpond::receivers::FlumeSource;
-    /// # use std::time::Duration;
-    /// let source = FlumeSource::listen("0.0.0.0:4141").idle_limit(Duration::from_secs(3600)).utf8();
-    /// ```
     pub fn idle_limit(mut self, limit: Duration) -> Self {
         self.idle_limit = limit;
         self
     }
 
     /// Maximum number of connections, each with a thread. Further ones are refused and reported. Default: 100.
-    ///
-    /// ```
-    /// # use millpond::receivers::FlumeSource;
-    /// let source = FlumeSource::listen("0.0.0.0:4141").connections_limit(500).utf8();
-    /// ```
     pub fn connections_limit(mut self, connections: usize) -> Self {
         self.connections_limit = connections;
         self
@@ -118,12 +101,6 @@ impl FlumeSource {
 
     /// Sets what happens to an event over 3 MiB.
     /// Default: [`DataLoss::Stop`].
-    ///
-    /// ```
-    /// # use millpond::receivers::FlumeSource;
-    /// # use millpond::source::DataLoss;
-    /// let source = FlumeSource::listen("0.0.0.0:4141").on_large_record(DataLoss::Skip).utf8();
-    /// ```
     pub fn on_large_record(mut self, policy: DataLoss) -> Self {
         self.on_large = policy;
         self

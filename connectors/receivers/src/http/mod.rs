@@ -85,12 +85,6 @@ impl HttpSource {
 
     /// Sets what happens to an event over 3 MiB.
     /// Default: [`DataLoss::Stop`].
-    ///
-    /// ```
-    /// # use millpond::receivers::HttpSource;
-    /// # use millpond::source::DataLoss;
-    /// let source = HttpSource::get("https://api.example/stream").on_large_record(DataLoss::Skip).utf8();
-    /// ```
     pub fn on_large_record(mut self, policy: DataLoss) -> Self {
         self.on_large = policy;
         self

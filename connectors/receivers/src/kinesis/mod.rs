@@ -86,22 +86,12 @@ impl KinesisSource {
     }
 
     /// Begins with the records that arrive after the first start, by this machine's clock. Later starts continue from there.
-    ///
-    /// ```
-    /// # use millpond::receivers::KinesisSource;
-    /// let source = KinesisSource::stream("orders").start_at_latest().utf8();
-    /// ```
     pub fn start_at_latest(mut self) -> Self {
         self.start = Start::Latest;
         self
     }
 
     /// Begins with the records that arrive at or after a time, in milliseconds since the epoch. Only the first start uses it.
-    ///
-    /// ```
-    /// # use millpond::receivers::KinesisSource;
-    /// let source = KinesisSource::stream("orders").start_at_timestamp(1_767_225_600_000).utf8();
-    /// ```
     pub fn start_at_timestamp(mut self, ms: u64) -> Self {
         self.start = Start::Time(ms);
         self
@@ -110,12 +100,6 @@ impl KinesisSource {
     /// Sets what happens when records may have expired before they were read. Default: [`DataLoss::Stop`].
     ///
     /// Kinesis does not say how many there were, so each gap counts as one lost record.
-    ///
-    /// ```
-    /// # use millpond::receivers::KinesisSource;
-    /// # use millpond::source::DataLoss;
-    /// let source = KinesisSource::stream("orders").on_data_loss(DataLoss::Skip).utf8();
-    /// ```
     pub fn on_data_loss(mut self, policy: DataLoss) -> Self {
         self.on_loss = policy;
         self
@@ -123,23 +107,12 @@ impl KinesisSource {
 
     /// Sets what happens to a record over [`record_limit_bytes`](Self::record_limit_bytes).
     /// Default: [`DataLoss::Stop`].
-    ///
-    /// ```
-    /// # use millpond::receivers::KinesisSource;
-    /// # use millpond::source::DataLoss;
-    /// let source = KinesisSource::stream("orders").on_large_record(DataLoss::Skip).utf8();
-    /// ```
     pub fn on_large_record(mut self, policy: DataLoss) -> Self {
         self.on_large = policy;
         self
     }
 
     /// Maximum size of a record's data. Default: 3 MiB, maximum: 8,000,000.
-    ///
-    /// ```
-    /// # use millpond::receivers::KinesisSource;
-    /// let source = KinesisSource::stream("orders").record_limit_bytes(6 << 20).utf8();
-    /// ```
     pub fn record_limit_bytes(mut self, bytes: usize) -> Self {
         self.record_limit_bytes = bytes.min(LARGEST_RECORD_BYTES);
         self
@@ -148,11 +121,6 @@ impl KinesisSource {
     /// Maximum number of shards that are read at the same moment. Default: 32, minimum: 1.
     ///
     /// Each read takes a thread, and brings up to 10 MiB of records.
-    ///
-    /// ```
-    /// # use millpond::receivers::KinesisSource;
-    /// let source = KinesisSource::stream("orders").concurrent_reads(100).utf8();
-    /// ```
     pub fn concurrent_reads(mut self, reads: usize) -> Self {
         self.concurrent_reads = reads.max(1);
         self

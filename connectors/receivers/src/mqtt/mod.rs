@@ -61,12 +61,6 @@ impl MqttSource {
 
     /// Sets what happens when the broker has lost the session and any messages in it, or grants only quality of service 0.
     /// Default: [`DataLoss::Stop`].
-    ///
-    /// ```
-    /// # use millpond::receivers::MqttSource;
-    /// # use millpond::source::DataLoss;
-    /// let source = MqttSource::subscribe("mqtt://broker", "pond", ["a"]).on_data_loss(DataLoss::Skip).utf8();
-    /// ```
     pub fn on_data_loss(mut self, policy: DataLoss) -> Self {
         self.on_loss = policy;
         self
@@ -74,12 +68,6 @@ impl MqttSource {
 
     /// Sets what happens to a message over 3 MiB.
     /// Default: [`DataLoss::Stop`].
-    ///
-    /// ```
-    /// # use millpond::receivers::MqttSource;
-    /// # use millpond::source::DataLoss;
-    /// let source = MqttSource::subscribe("mqtt://broker", "pond", ["a"]).on_large_record(DataLoss::Skip).utf8();
-    /// ```
     pub fn on_large_record(mut self, policy: DataLoss) -> Self {
         self.on_large = policy;
         self

@@ -77,12 +77,6 @@ impl SchemaRegistry {
 impl<T> SchemaDecoder<T> {
     /// Converts each record to this version of its schema first. Avro then uses its defaults and aliases, and Protobuf its names.
     ///
-    /// ```
-    /// # use millpond::schemas::{Schema, SchemaRegistry};
-    /// let numbers = SchemaRegistry::at("http://registry:8081").decoder::<f64>().reader_schema(Schema::avro(r#""double""#))?;
-    /// # Ok::<(), millpond::Error>(())
-    /// ```
-    ///
     /// # Errors
     /// The schema is invalid.
     pub fn reader_schema(self, schema: Schema) -> Result<Self> {

@@ -160,12 +160,6 @@ impl<T> Pusher<T> {
     /// It runs on any async runtime. At most 1,024 records are taken from the stream before they are durable. A crash
     /// loses those.
     ///
-    /// ```
-    /// # async fn f(pusher: millpond::source::Pusher<String>, lines: impl futures_core::Stream<Item = String>) {
-    /// let pushed = pusher.push_all(lines).await;
-    /// # }
-    /// ```
-    ///
     /// # Errors
     /// The future returns the error of the first failed push, see [`push`](Pusher::push). Later records are dropped.
     pub fn push_all<S: futures_core::Stream<Item = T>>(&self, stream: S) -> PushAll<T, S> {

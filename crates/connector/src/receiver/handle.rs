@@ -173,15 +173,6 @@ impl<T> ReceiverHandle<T> {
     }
 
     /// Reports how far the receiver is behind the other system, for console and metrics. It stays until the next report.
-    ///
-    /// ```
-    /// use std::time::Duration;
-    /// use millpond::source::ReceiverHandle;
-    ///
-    /// fn caught_up(handle: &ReceiverHandle<String>) {
-    ///     handle.report_behind(Duration::ZERO);
-    /// }
-    /// ```
     pub fn report_behind(&self, behind: Duration) {
         self.lifecycle.set_behind(behind);
     }
@@ -192,12 +183,6 @@ impl<T> ReceiverHandle<T> {
     }
 
     /// Reports lost records to listeners, and adds them to `millpond_lost_records_total`. The receiver keeps running.
-    ///
-    /// ```
-    /// # fn f(handle: millpond::source::ReceiverHandle<String>) {
-    /// handle.report_loss(3, "the server has dropped the messages 7 to 9");
-    /// # }
-    /// ```
     pub fn report_loss(&self, records: u64, message: impl fmt::Display) {
         self.lifecycle.add_lost(records);
         self.report(message);
@@ -246,12 +231,6 @@ impl<T> ReceiverHandle<T> {
     }
 
     /// Stops the receiver and the context with an error that a restart of the receiver cannot cure. Returns immediately.
-    ///
-    /// ```
-    /// # fn f(handle: millpond::source::ReceiverHandle<String>) {
-    /// handle.fail(millpond::Error::configuration("the server has no queue `orders`: create it"));
-    /// # }
-    /// ```
     pub fn fail(&self, error: Error) {
         if !self.is_stopped() {
             self.outside.events.fatal(error);

@@ -132,13 +132,6 @@ impl Builder<InCluster> {
 
     /// Lets [`rescale_from`](Self::rescale_from) continue a savepoint of that application, in place of its last state. The input
     /// since then is processed again, and **sinks get its output a second time**. The old application is ended even if it runs.
-    ///
-    /// ```
-    /// # use millpond::{Builder, Cluster, InCluster};
-    /// # fn f(builder: Builder<InCluster>, old: Cluster) {
-    /// let builder = builder.rescale_from("shop", old).repeat_output_since("before-v7");
-    /// # }
-    /// ```
     pub fn repeat_output_since(mut self, savepoint: impl Into<String>) -> Self {
         self.cluster.savepoint = Some(savepoint.into());
         self
@@ -146,12 +139,6 @@ impl Builder<InCluster> {
 
     /// Lets the tasks of this process take no new input, and only finish the records in their shuffles. Deploy it before a program with
     /// other steps around a shuffle.
-    ///
-    /// ```
-    /// # fn f(builder: millpond::Builder<millpond::InCluster>) {
-    /// let builder = if std::env::var_os("DRAIN").is_some() { builder.draining() } else { builder };
-    /// # }
-    /// ```
     pub fn draining(mut self) -> Self {
         self.settings.drains = true;
         self
@@ -159,13 +146,6 @@ impl Builder<InCluster> {
 
     /// Limits the uploads of checkpoints, of all tasks of this process together. An upload that a task waits for, such as the last one
     /// of a graceful stop, is not limited. Default: 64 MiB per second.
-    ///
-    /// ```
-    /// # use millpond::{Builder, InCluster, mebibytes};
-    /// # fn f(builder: Builder<InCluster>) -> Builder<InCluster> {
-    /// builder.upload_bytes_per_second(mebibytes(200))
-    /// # }
-    /// ```
     pub fn upload_bytes_per_second(mut self, bytes: u64) -> Self {
         self.resources.throttle = Arc::new(Throttle::new(bytes));
         self

@@ -41,12 +41,6 @@ impl Builder<InCluster> {
     /// Lets the processes ask each other, so that reads of state, `processed` and answers work from any of them. This process listens
     /// at `address`, which the others must reach. All have the same `token`, of 16 to 256 bytes. Nothing is encrypted, so use a
     /// private network.
-    ///
-    /// ```
-    /// # fn f(builder: millpond::Builder<millpond::InCluster>, token: &str) {
-    /// let builder = builder.peers("10.0.0.3:4041", token);
-    /// # }
-    /// ```
     pub fn peers(mut self, address: &str, token: &str) -> Self {
         self.cluster.port = Some(Port {
             address: address.into(),

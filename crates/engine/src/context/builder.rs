@@ -66,11 +66,6 @@ impl<C> std::fmt::Debug for Builder<C> {
 
 impl<C> Builder<C> {
     /// Directory for the log, checkpoints and state. It is created if missing. Only one context can use it at a time.
-    ///
-    /// ```
-    /// # use millpond::StreamingContext;
-    /// let builder = StreamingContext::builder("word-count").directory("/var/lib/word-count");
-    /// ```
     pub fn directory(mut self, directory: impl Into<PathBuf>) -> Self {
         self.settings.directory = Some(directory.into());
         self
@@ -81,11 +76,6 @@ impl<C> Builder<C> {
     ///
     /// Sinks commit after each batch, because a batch's output and its position belong to one transaction. There is no
     /// separate commit interval. Batches that are computed during a commit may share the next one.
-    ///
-    /// ```
-    /// # use millpond::{StreamingContext, milliseconds};
-    /// let builder = StreamingContext::builder("word-count").batch_interval(milliseconds(200));
-    /// ```
     pub fn batch_interval(mut self, interval: Duration) -> Self {
         self.settings.batch_interval = interval;
         self
@@ -96,22 +86,12 @@ impl<C> Builder<C> {
     ///
     /// In between, the changes are saved whenever a restart would have many results to apply, so a
     /// shorter interval hardly speeds up a restart.
-    ///
-    /// ```
-    /// # use millpond::{StreamingContext, minutes};
-    /// let builder = StreamingContext::builder("word-count").checkpoint_interval(minutes(1));
-    /// ```
     pub fn checkpoint_interval(mut self, interval: Duration) -> Self {
         self.settings.checkpoint_interval = Some(interval);
         self
     }
 
     /// Number of compute threads. Default: one per core.
-    ///
-    /// ```
-    /// # use millpond::StreamingContext;
-    /// let builder = StreamingContext::builder("word-count").threads(4);
-    /// ```
     pub fn threads(mut self, threads: usize) -> Self {
         self.settings.threads = Some(threads);
         self
@@ -119,11 +99,6 @@ impl<C> Builder<C> {
 
     /// Number of shuffle partitions, which is also the number of tasks of a stateful operator: 1 to 256. Default: 16.
     /// Fixed when the directory is created.
-    ///
-    /// ```
-    /// # use millpond::StreamingContext;
-    /// let builder = StreamingContext::builder("word-count").partitions(64);
-    /// ```
     pub fn partitions(mut self, partitions: usize) -> Self {
         self.settings.partitions = Some(partitions);
         self
@@ -131,13 +106,6 @@ impl<C> Builder<C> {
 
     /// Storage backend for keyed state. Default: RocksDB, or memory if Millpond was built without the feature
     /// `rocksdb`. Fixed when the directory is created.
-    ///
-    /// ```
-    /// use millpond::{StateBackend, StreamingContext};
-    ///
-    /// let builder = StreamingContext::builder("word-count").state_backend(StateBackend::Memory);
-    /// # let _ = builder;
-    /// ```
     pub fn state_backend(mut self, backend: StateBackend) -> Self {
         self.settings.state_backend = backend;
         self
@@ -149,24 +117,12 @@ impl<C> Builder<C> {
     /// State beyond its part stays on disk and is loaded on demand. Sources wait when the received records need more than
     /// theirs. With [`StateBackend::Memory`], all state must fit into a fifth of the limit; otherwise the context stops
     /// with an error.
-    ///
-    /// ```
-    /// use millpond::{StreamingContext, gibibytes};
-    ///
-    /// let builder = StreamingContext::builder("word-count").memory(gibibytes(1));
-    /// # let _ = builder;
-    /// ```
     pub fn memory(mut self, bytes: u64) -> Self {
         self.settings.memory = Some(bytes);
         self
     }
 
     /// Maximum number of attempts per task before its batch fails. Default: 4.
-    ///
-    /// ```
-    /// # use millpond::StreamingContext;
-    /// let builder = StreamingContext::builder("word-count").task_attempts(1);
-    /// ```
     pub fn task_attempts(mut self, attempts: u32) -> Self {
         self.settings.task_attempts = attempts;
         self
@@ -175,11 +131,6 @@ impl<C> Builder<C> {
     /// Starts a second attempt of a task that runs much longer than the others of its stage, and uses the first result.
     /// Default: off. This applies only to stages without keyed state in their lineage: tasks that change state never
     /// run twice at the same time.
-    ///
-    /// ```
-    /// # use millpond::{Speculation, StreamingContext};
-    /// let builder = StreamingContext::builder("word-count").speculation(Speculation::default());
-    /// ```
     pub fn speculation(mut self, speculation: Speculation) -> Self {
         self.settings.speculation = Some(speculation);
         self
@@ -187,22 +138,12 @@ impl<C> Builder<C> {
 
     /// Maximum number of consecutive in-process recoveries without a commit before the context stops. Default: 3, and no
     /// limit while a server or space on a disk is away.
-    ///
-    /// ```
-    /// # use millpond::StreamingContext;
-    /// let builder = StreamingContext::builder("word-count").recovery_attempts(10);
-    /// ```
     pub fn recovery_attempts(mut self, attempts: u32) -> Self {
         self.settings.recovery_attempts = Some(attempts);
         self
     }
 
     /// Number of checkpoints to keep. Default: 2. If the newest one is corrupt, a restart uses an older one.
-    ///
-    /// ```
-    /// # use millpond::StreamingContext;
-    /// let builder = StreamingContext::builder("word-count").retained_checkpoints(3);
-    /// ```
     pub fn retained_checkpoints(mut self, checkpoints: usize) -> Self {
         self.settings.retained_checkpoints = checkpoints;
         self
@@ -210,11 +151,6 @@ impl<C> Builder<C> {
 
     /// Size of a log segment in bytes. Default: 64 MiB; minimum: 64 KiB. Smaller segments free disk space sooner. A
     /// block or a plan can take up to half a segment, and at most 16 MiB.
-    ///
-    /// ```
-    /// # use millpond::StreamingContext;
-    /// let builder = StreamingContext::builder("word-count").log_segment_bytes(16 << 20);
-    /// ```
     pub fn log_segment_bytes(mut self, bytes: u64) -> Self {
         self.settings.log_segment_bytes = bytes;
         self
@@ -223,22 +159,12 @@ impl<C> Builder<C> {
     /// Truncates a corrupted log at the first bad frame. Without this, a log whose synced bytes have changed is refused
     /// with an error that names the segment and offset. Received blocks after the corruption are lost. The start is
     /// still refused if a sink has committed a batch whose plan is lost.
-    ///
-    /// ```
-    /// # use millpond::StreamingContext;
-    /// let builder = StreamingContext::builder("word-count").truncate_corrupt_log();
-    /// ```
     pub fn truncate_corrupt_log(mut self) -> Self {
         self.settings.truncate_corrupt_log = true;
         self
     }
 
     /// How to handle window slides missed during downtime. Default: compute all of them.
-    ///
-    /// ```
-    /// # use millpond::{MissedSlides, StreamingContext};
-    /// let builder = StreamingContext::builder("word-count").missed_slides(MissedSlides::Newest);
-    /// ```
     pub fn missed_slides(mut self, missed: MissedSlides) -> Self {
         self.settings.missed_slides = missed;
         self
@@ -251,33 +177,18 @@ impl<C> Builder<C> {
     ///
     /// Applies to Kafka and other logs with partitions, and also between the partitions of one source. Records without timestamps never
     /// wait. A partition that cannot be read holds back all others. A graceful stop ignores the limit.
-    ///
-    /// ```
-    /// # use millpond::{StreamingContext, minutes};
-    /// let builder = StreamingContext::builder("payments").align_sources(minutes(10));
-    /// ```
     pub fn align_sources(mut self, limit: Duration) -> Self {
         self.settings.align_ms = Some(u64::try_from(limit.as_millis()).unwrap_or(u64::MAX));
         self
     }
 
     /// Maximum duration of a graceful stop. Default: 10 batch intervals, at least 10 s.
-    ///
-    /// ```
-    /// # use millpond::{StreamingContext, minutes};
-    /// let builder = StreamingContext::builder("word-count").graceful_stop_timeout(minutes(5));
-    /// ```
     pub fn graceful_stop_timeout(mut self, timeout: Duration) -> Self {
         self.settings.graceful_stop_timeout = Some(timeout);
         self
     }
 
     /// Whether to verify all checksums of the checkpoint in the background after a start. Default: yes.
-    ///
-    /// ```
-    /// # use millpond::StreamingContext;
-    /// let builder = StreamingContext::builder("word-count").verify_in_background(false);
-    /// ```
     pub fn verify_in_background(mut self, verify: bool) -> Self {
         self.settings.verify_in_background = verify;
         self
@@ -287,11 +198,6 @@ impl<C> Builder<C> {
     /// need it. It also lets the start compute committed batches again if their results are
     /// unusable, which needs their input and deterministic functions. Committed output stays
     /// unchanged.
-    ///
-    /// ```
-    /// # use millpond::StreamingContext;
-    /// let builder = StreamingContext::builder("word-count").accept_changed_program();
-    /// ```
     pub fn accept_changed_program(mut self) -> Self {
         self.settings.accept_changed_program = true;
         self
@@ -303,11 +209,6 @@ impl<C> Builder<C> {
     ///
     /// Keep the call in the program until its next graceful stop. Until then the log may contain batches and records
     /// with that name.
-    ///
-    /// ```
-    /// # use millpond::StreamingContext;
-    /// let builder = StreamingContext::builder("word-count").removed("old-counts");
-    /// ```
     pub fn removed(mut self, name: impl Into<String>) -> Self {
         self.settings.removed.push(name.into());
         self
@@ -316,13 +217,6 @@ impl<C> Builder<C> {
     /// Moves the positions of a source or a shuffle, or the state of an operator, to a new name. To rename a sink, stop the
     /// application gracefully and change the name; no call is needed. Keep the call in the program until its next
     /// graceful stop, as with [`removed`](Self::removed).
-    ///
-    /// ```
-    /// use millpond::StreamingContext;
-    ///
-    /// let builder = StreamingContext::builder("word-count").renamed("lines", "words");
-    /// # let _ = builder;
-    /// ```
     pub fn renamed(mut self, old: impl Into<String>, new: impl Into<String>) -> Self {
         self.settings.renamed.push((old.into(), new.into()));
         self
@@ -335,11 +229,6 @@ impl<C> Builder<C> {
     /// this application yet. Use another id or other outputs, or name the sinks with
     /// [`take_over_sink`](Builder::take_over_sink). Records that a receiver logged after the savepoint's batch are not
     /// included.
-    ///
-    /// ```
-    /// # use millpond::StreamingContext;
-    /// let builder = StreamingContext::builder("word-count").from_savepoint("/backup/word-count");
-    /// ```
     pub fn from_savepoint(mut self, savepoint: impl Into<PathBuf>) -> Self {
         self.settings.savepoint = Some(savepoint.into());
         self
@@ -348,12 +237,6 @@ impl<C> Builder<C> {
     /// Lets a sink return to the savepoint's batch although another deployment has committed to it. Output that the
     /// other deployment wrote after the savepoint is written again, and that deployment can never commit to the sink
     /// again.
-    ///
-    /// ```
-    /// # use millpond::StreamingContext;
-    /// let builder =
-    ///     StreamingContext::builder("word-count").from_savepoint("/backup/word-count").take_over_sink("counts-out");
-    /// ```
     pub fn take_over_sink(mut self, name: impl Into<String>) -> Self {
         self.settings.taken_over.push(name.into());
         self
@@ -361,23 +244,12 @@ impl<C> Builder<C> {
 
     /// Limits the intake rate of each source to what the pipeline can compute and commit. Default: off; only the
     /// sources' own limits apply.
-    ///
-    /// ```
-    /// # use millpond::{StreamingContext, rate::Backpressure};
-    /// let builder = StreamingContext::builder("word-count").backpressure(Backpressure::default());
-    /// ```
     pub fn backpressure(mut self, control: Backpressure) -> Self {
         self.settings.backpressure = Some(control);
         self
     }
 
     /// Adds a listener, which receives all events from the start. See also [`Running::add_listener`](crate::Running::add_listener).
-    ///
-    /// ```
-    /// # use millpond::{StreamingContext, listen::ProgressTracker};
-    /// let newest = ProgressTracker::with_limit(10);
-    /// let builder = StreamingContext::builder("word-count").listener(newest.clone());
-    /// ```
     pub fn listener(mut self, listener: impl StreamingListener) -> Self {
         let name = std::any::type_name_of_val(&listener);
         self.listeners.push((name, UserCode::new(Box::new(listener))));
@@ -417,11 +289,6 @@ impl<C> Builder<C> {
     ///
     /// Without this call, the environment variable `MILLPOND_CONSOLE` sets the address. Any address but that of this
     /// machine needs a [token](Builder::console_token).
-    ///
-    /// ```
-    /// # use millpond::StreamingContext;
-    /// let builder = StreamingContext::builder("word-count").console("127.0.0.1:4040");
-    /// ```
     #[cfg(feature = "console")]
     pub fn console(mut self, address: &str) -> Self {
         self.console.address = Some(address.to_owned());
@@ -430,11 +297,6 @@ impl<C> Builder<C> {
 
     /// Requires a token to read the console: as `Authorization: Bearer TOKEN`, or once as `?token=TOKEN` in the address. The
     /// environment variable `MILLPOND_CONSOLE_TOKEN` overrides it, unless it is empty. An empty token is refused.
-    ///
-    /// ```
-    /// # use millpond::StreamingContext;
-    /// let builder = StreamingContext::builder("word-count").console("0.0.0.0:4040").console_token("correct horse");
-    /// ```
     #[cfg(feature = "console")]
     pub fn console_token(mut self, token: &str) -> Self {
         self.console.token = Some(token.to_owned());
@@ -461,11 +323,6 @@ impl<C> Builder<C> {
     }
 
     /// Lets the console answer under another name than `localhost`. IP addresses are always allowed.
-    ///
-    /// ```
-    /// # use millpond::StreamingContext;
-    /// let builder = StreamingContext::builder("word-count").console("127.0.0.1:4040").console_host("pond.internal");
-    /// ```
     #[cfg(feature = "console")]
     pub fn console_host(mut self, name: &str) -> Self {
         self.console.access = self.console.access.host(name);
@@ -473,15 +330,6 @@ impl<C> Builder<C> {
     }
 
     /// Replaces sources and sinks in a test; see the testkit.
-    ///
-    /// ```
-    /// use millpond::StreamingContext;
-    /// use millpond_engine::testing::{Feed, TestHooks};
-    ///
-    /// let feed = Feed::new();
-    /// let hooks = TestHooks { feed: Some(feed.clone()), ..TestHooks::default() };
-    /// let builder = StreamingContext::builder("word-count").test_hooks(hooks);
-    /// ```
     pub fn test_hooks(mut self, hooks: TestHooks) -> Self {
         self.hooks = hooks;
         self

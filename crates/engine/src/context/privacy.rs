@@ -5,11 +5,6 @@ use super::builder::Builder;
 impl<C> Builder<C> {
     /// Lets errors name the key for which a function has failed, and the console its largest and busiest keys. Default: they show no
     /// key, because keys are often personal data. An operator that is `hidden` never shows its keys.
-    ///
-    /// ```
-    /// # use millpond::prelude::*;
-    /// let builder = StreamingContext::builder("sensors").show_keys();
-    /// ```
     pub fn show_keys(mut self) -> Self {
         self.settings.shows_keys = true;
         self

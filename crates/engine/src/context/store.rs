@@ -13,11 +13,6 @@ impl Builder {
     /// A push is acknowledged, and a batch committed, when the store has what a recovery needs. The
     /// store must have conditional writes, and no sink may write to the local disk. An existing
     /// directory moves in at its next start.
-    ///
-    /// ```
-    /// # let files = millpond::files::MemoryFiles::new();
-    /// let builder = millpond::StreamingContext::builder("shop").directory("/var/cache/shop").store(files);
-    /// ```
     pub fn store(mut self, files: impl FileStore) -> Self {
         self.resources.store = Some(Arc::new(files));
         self

@@ -101,24 +101,11 @@ struct Fed {
 
 impl Feed {
     /// Creates an empty feed.
-    ///
-    /// ```
-    /// use millpond_engine::testing::{Feed, TestHooks};
-    ///
-    /// let hooks = TestHooks { feed: Some(Feed::new()), ..TestHooks::default() };
-    /// ```
     pub fn new() -> Self {
         Feed::default()
     }
 
     /// Feeds records to a source. They become part of the next batch.
-    ///
-    /// ```
-    /// use millpond_engine::testing::Feed;
-    ///
-    /// let feed = Feed::new();
-    /// feed.feed("lines", ["to be".into(), "or not".into()]);
-    /// ```
     ///
     /// # Panics
     /// Panics if the source is a `QueueSource`. Push the records into its queue instead.

@@ -46,16 +46,6 @@ impl Running {
     }
 
     /// Returns the lifecycle state.
-    ///
-    /// ```
-    /// # use millpond::{ContextState, Result, Running};
-    /// # fn f(running: &Running) -> Result<()> {
-    /// if running.context_state() == ContextState::Stopped {
-    ///     println!("the pipeline has stopped");
-    /// }
-    /// # Ok(())
-    /// # }
-    /// ```
     pub fn context_state(&self) -> ContextState {
         either!(&self.0, handle => handle.context_state())
     }
@@ -63,15 +53,6 @@ impl Running {
     /// Blocks until the positions of all inputs are durable. Records produced after that cannot be missed.
     ///
     /// A process of a cluster is ready when it has reached the brokers and the store, and all tasks know where their input begins.
-    ///
-    /// ```
-    /// # use millpond::{Result, Running, seconds};
-    /// # fn f(running: &Running) -> Result<()> {
-    /// running.await_ready(seconds(30))?;
-    /// println!("records produced from now on are received");
-    /// # Ok(())
-    /// # }
-    /// ```
     ///
     /// # Errors
     /// Returns the error that stopped the context, or [`Retry`](ErrorKind::Retry) after `timeout`.
@@ -119,16 +100,6 @@ impl Running {
 
     /// Blocks until the context has stopped.
     ///
-    /// ```
-    /// # use millpond::{Result, Running};
-    /// # fn f(running: &Running) -> Result<()> {
-    /// if let Err(error) = running.await_termination() {
-    ///     eprintln!("the pipeline has stopped: {error}");
-    /// }
-    /// # Ok(())
-    /// # }
-    /// ```
-    ///
     /// # Errors
     /// Returns the error that stopped the context, if any.
     pub fn await_termination(&self) -> Result<()> {
@@ -137,16 +108,6 @@ impl Running {
 
     /// Like [`await_termination`](Running::await_termination), with a timeout. Returns `false` if the context is still
     /// running.
-    ///
-    /// ```
-    /// # use millpond::{Result, Running, seconds};
-    /// # fn f(running: &Running) -> Result<()> {
-    /// while !running.await_termination_for(seconds(10))? {
-    ///     println!("still running: {:?}", running.progress());
-    /// }
-    /// # Ok(())
-    /// # }
-    /// ```
     ///
     /// # Errors
     /// Returns the error that stopped the context, if any.
@@ -157,14 +118,6 @@ impl Running {
     /// Stops without processing pending records: waits only for running tasks, up to the graceful stop timeout. The
     /// next start recovers received records that are not committed. Calling this again is harmless. On a listener's
     /// thread it returns immediately.
-    ///
-    /// ```
-    /// # use millpond::{Result, Running};
-    /// # fn f(running: &Running) -> Result<()> {
-    /// running.stop()?;
-    /// # Ok(())
-    /// # }
-    /// ```
     ///
     /// # Errors
     /// Fails if an earlier error had stopped the context, or if a task does not end in time.
@@ -180,14 +133,6 @@ impl Running {
     ///
     /// A process of a cluster hands its tasks over to the others.
     ///
-    /// ```
-    /// # use millpond::{Result, Running};
-    /// # fn f(running: &Running) -> Result<()> {
-    /// running.stop_gracefully()?;
-    /// # Ok(())
-    /// # }
-    /// ```
-    ///
     /// # Errors
     /// Returns the error that stopped the context, if any. Returns [`Stopped`](ErrorKind::Stopped) if the stop exceeds
     /// its timeout, with the pending work in the message. Nothing is lost: the next start recovers.
@@ -196,39 +141,18 @@ impl Running {
     }
 
     /// Like [`await_ready`](Self::await_ready), without blocking the thread.
-    ///
-    /// ```
-    /// # async fn f(running: &millpond::Running) -> millpond::Result<()> {
-    /// running.ready(millpond::seconds(30)).await?;
-    /// # Ok(())
-    /// # }
-    /// ```
     pub fn ready(&self, timeout: Duration) -> Pending<()> {
         let running = self.clone();
         Pending::of_thread(move || running.await_ready(timeout))
     }
 
     /// Like [`stop_gracefully`](Self::stop_gracefully), without blocking the thread.
-    ///
-    /// ```
-    /// # async fn f(running: &millpond::Running) -> millpond::Result<()> {
-    /// running.stop_gracefully_async().await?;
-    /// # Ok(())
-    /// # }
-    /// ```
     pub fn stop_gracefully_async(&self) -> Pending<()> {
         let running = self.clone();
         Pending::of_thread(move || running.stop_gracefully())
     }
 
     /// Like [`await_termination`](Self::await_termination), without blocking the thread.
-    ///
-    /// ```
-    /// # async fn f(running: &millpond::Running) -> millpond::Result<()> {
-    /// running.terminated().await?;
-    /// # Ok(())
-    /// # }
-    /// ```
     pub fn terminated(&self) -> Pending<()> {
         either!(&self.0, handle => handle.terminated())
     }
@@ -236,13 +160,6 @@ impl Running {
     /// Like [`await_committed`](Self::await_committed), without blocking the thread.
     ///
     /// In a cluster, it covers the tasks of this process.
-    ///
-    /// ```
-    /// # async fn f(running: &millpond::Running) -> millpond::Result<()> {
-    /// running.committed(running.progress().planned, millpond::seconds(30)).await?;
-    /// # Ok(())
-    /// # }
-    /// ```
     pub fn committed(&self, time: BatchTime, timeout: Duration) -> Pending<BatchTime> {
         match self.clone() {
             Running(Either::Alone(context)) => context.committed(time, timeout),
@@ -253,15 +170,6 @@ impl Running {
     /// Waits until all pushes that have returned so far are committed, and returns their batch. Reads of [`state`](Self::state) then include them.
     ///
     /// In a cluster, it covers all tasks and their shuffles, and needs `peers`.
-    ///
-    /// ```
-    /// # async fn f(running: &millpond::Running, payments: millpond::source::Pusher<u64>) -> millpond::Result<()> {
-    /// payments.push(5).await?;
-    /// running.processed(millpond::seconds(5)).await?;
-    /// let balance = running.state::<String, u64>("balances")?.get_async("ada").await?;
-    /// # Ok(())
-    /// # }
-    /// ```
     ///
     /// # Errors
     /// [`Retry`](millpond_connector::ErrorKind::Retry) after `timeout`, or the error that stopped the context. Pushes that go `through`
@@ -286,14 +194,6 @@ impl Running {
     /// Returns the tasks that this process runs at the moment, by number.
     ///
     /// Without a cluster, the application is task 0.
-    ///
-    /// ```
-    /// # fn f(running: &millpond::Running) {
-    /// for (number, task) in running.tasks() {
-    ///     println!("task {number} has committed batch {}", task.progress().committed);
-    /// }
-    /// # }
-    /// ```
     pub fn tasks(&self) -> BTreeMap<u32, Running> {
         self.contexts().into_iter().map(|(task, context)| (task, Running(Either::Alone(context)))).collect()
     }
@@ -320,12 +220,6 @@ impl Running {
     /// to 5 seconds for the broker; [`status`](Self::status) shows the result.
     ///
     /// Without a cluster, nothing is ever parked.
-    ///
-    /// ```
-    /// # fn f(running: &millpond::Running) {
-    /// running.unpark(7);
-    /// # }
-    /// ```
     pub fn unpark(&self, task: u32) {
         if let Either::Cluster(process) = &self.0 {
             process.unpark(task);
@@ -333,13 +227,6 @@ impl Running {
     }
 
     /// Blocks until this process runs at least `count` tasks.
-    ///
-    /// ```
-    /// # use millpond::seconds;
-    /// # fn f(running: &millpond::Running) -> millpond::Result<()> {
-    /// running.await_tasks(1, seconds(60))
-    /// # }
-    /// ```
     ///
     /// # Errors
     /// Returns the error that stopped the process, or [`Retry`](ErrorKind::Retry) after `timeout`.

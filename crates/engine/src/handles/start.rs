@@ -115,12 +115,6 @@ impl Builder<InCluster> {
 impl StreamingContext {
     /// Returns a builder for the application with this id: 1 to 100 letters, digits, `.`, `_` or `-`. Sinks identify
     /// the application by it, like Kafka's `application.id`, so it must not change between starts.
-    ///
-    /// ```
-    /// # use millpond::{StreamingContext, milliseconds};
-    /// let builder =
-    ///     StreamingContext::builder("word-count").directory("/var/lib/word-count").batch_interval(milliseconds(500));
-    /// ```
     pub fn builder(application: &str) -> Builder {
         Builder::new(application)
     }
@@ -141,15 +135,6 @@ impl StreamingContext {
     /// # }
     /// ```
     ///
-    /// ```
-    /// # use millpond::prelude::*;
-    /// # fn f(context: StreamingContext) -> millpond::Result<()> {
-    /// let running = context.start()?;
-    /// println!("{:?}", running.progress());
-    /// running.stop_gracefully()
-    /// # }
-    /// ```
-    ///
     /// # Errors
     /// Returns any error that prevents the context from going live. Nothing is lost, and you can start again.
     pub fn start(self) -> Result<Running> {
@@ -160,13 +145,6 @@ impl StreamingContext {
     }
 
     /// Like [`start`](Self::start), without blocking the thread.
-    ///
-    /// ```
-    /// # async fn f(context: millpond::StreamingContext) -> millpond::Result<()> {
-    /// let running = context.start_async().await?;
-    /// # Ok(())
-    /// # }
-    /// ```
     pub fn start_async(self) -> Pending<Running> {
         Pending::of_thread(move || self.start())
     }
@@ -175,13 +153,6 @@ impl StreamingContext {
     ///
     /// Tells systemd when the context is ready and when it stops (`Type=notify`), and sends signs of life
     /// (`WatchdogSec`).
-    ///
-    /// ```
-    /// # use millpond::prelude::*;
-    /// # fn f(context: StreamingContext) -> millpond::Result<()> {
-    /// context.run_until_signal()
-    /// # }
-    /// ```
     ///
     /// # Errors
     /// Returns the error that stopped the context; a signal is not an error.

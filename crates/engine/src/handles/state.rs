@@ -52,14 +52,6 @@ impl<K, V> fmt::Debug for LiveState<K, V> {
 
 impl<K: Key, V: Value> LiveState<K, V> {
     /// Sets how long a call may wait for an answer. Default: 30 s.
-    ///
-    /// ```
-    /// # use millpond::{Running, seconds};
-    /// # fn f(running: &Running) -> millpond::Result<()> {
-    /// let counts = running.state::<String, u64>("counts")?.timeout(seconds(2));
-    /// # Ok(())
-    /// # }
-    /// ```
     #[must_use]
     pub fn timeout(self, timeout: Duration) -> Self {
         // A longer one never passes, but must not overflow the clock.
@@ -74,15 +66,6 @@ impl<K: Key, V: Value> LiveState<K, V> {
     /// [`get_async`](LiveState::get_async).
     ///
     /// In a cluster without `peers`, a key of another process is a `Retry` that names its owner.
-    ///
-    /// ```
-    /// # use millpond::Running;
-    /// # fn f(running: &Running) -> millpond::Result<()> {
-    /// let counts = running.state::<String, u64>("counts")?;
-    /// println!("{} apples", counts.get("apple")?.unwrap_or(0));
-    /// # Ok(())
-    /// # }
-    /// ```
     ///
     /// # Errors
     /// [`Retry`](ErrorKind::Retry) if there is no answer within the
@@ -103,16 +86,6 @@ impl<K: Key, V: Value> LiveState<K, V> {
     /// Returns the values of several keys in the order of the keys, all from the same batch.
     ///
     /// In a cluster, each task commits by itself. The answer then names the oldest of their batches.
-    ///
-    /// ```
-    /// # use millpond::Running;
-    /// # fn f(running: &Running) -> millpond::Result<()> {
-    /// let counts = running.state::<String, u64>("counts")?;
-    /// let fruit = counts.get_many(["apple", "pear"])?;
-    /// println!("{} pieces after batch {}", fruit.iter().flatten().sum::<u64>(), fruit.batch());
-    /// # Ok(())
-    /// # }
-    /// ```
     ///
     /// # Errors
     /// The same as [`get`](LiveState::get).

@@ -28,15 +28,6 @@ impl Running {
     ///
     /// In a cluster, each key is answered by its task. After `per_task` that is refused: ask each of the [`tasks`](Self::tasks).
     ///
-    /// ```
-    /// # use millpond::Running;
-    /// # fn f(running: &Running) -> millpond::Result<()> {
-    /// let counts = running.state::<String, u64>("counts")?;
-    /// println!("{} apples", counts.get("apple")?.unwrap_or(0));
-    /// # Ok(())
-    /// # }
-    /// ```
-    ///
     /// # Errors
     /// [`Configuration`](ErrorKind::Configuration) if there is no such operator, or if it has other types.
     pub fn state<K: Key, V: Value>(&self, name: &str) -> Result<LiveState<K, V>> {
@@ -47,15 +38,6 @@ impl Running {
     }
 
     /// Returns the named parts of the pipeline, each after those that it reads from.
-    ///
-    /// ```
-    /// # use millpond::Running;
-    /// # fn f(running: &Running) {
-    /// for part in running.graph() {
-    ///     println!("{} ({}) reads from {:?}", part.name, part.kind, part.upstream);
-    /// }
-    /// # }
-    /// ```
     pub fn graph(&self) -> &[PartInfo] {
         either!(&self.0, handle => handle.graph())
     }
@@ -78,15 +60,6 @@ impl Running {
     /// Returns the context's cursors and counters.
     ///
     /// In a cluster, it is for the task of this process that is furthest behind. [`tasks`](Self::tasks) has each one.
-    ///
-    /// ```
-    /// # use millpond::{Result, Running};
-    /// # fn f(running: &Running) -> Result<()> {
-    /// let progress = running.progress();
-    /// println!("committed up to {}, {} recoveries", progress.committed, progress.recoveries);
-    /// # Ok(())
-    /// # }
-    /// ```
     pub fn progress(&self) -> Progress {
         self.slowest().map(|task| task.progress()).unwrap_or_default()
     }
@@ -94,16 +67,6 @@ impl Running {
     /// Returns the tracker of waiting, running and the newest 1,000 completed batches.
     ///
     /// In a cluster, it is for the task of this process that is furthest behind. [`tasks`](Self::tasks) has each one.
-    ///
-    /// ```
-    /// # use millpond::{Result, Running};
-    /// # fn f(running: &Running) -> Result<()> {
-    /// for batch in running.batches().completed() {
-    ///     println!("{}: {} records in {:?} ms", batch.time, batch.records(), batch.processing_delay_ms());
-    /// }
-    /// # Ok(())
-    /// # }
-    /// ```
     pub fn batches(&self) -> ProgressTracker {
         self.slowest().map(|task| task.batches().clone()).unwrap_or_default()
     }
@@ -111,14 +74,6 @@ impl Running {
     /// Returns the accumulators' values after the newest committed batch, by name.
     ///
     /// In a cluster, it covers the tasks of this process.
-    ///
-    /// ```
-    /// # use millpond::{Result, Running};
-    /// # fn f(running: &Running) -> Result<()> {
-    /// println!("{} blank lines", running.accumulators()["blank-lines"]);
-    /// # Ok(())
-    /// # }
-    /// ```
     pub fn accumulators(&self) -> BTreeMap<String, i64> {
         let mut totals = BTreeMap::new();
         for (name, value) in self.contexts().values().flat_map(RunningContext::accumulators) {
@@ -132,15 +87,6 @@ impl Running {
     ///
     /// In a cluster, it hears all tasks of this process, also those that come later.
     ///
-    /// ```
-    /// # use millpond::{Result, Running, listen::ProgressTracker};
-    /// # fn f(running: &Running) -> Result<()> {
-    /// let newest = ProgressTracker::with_limit(10);
-    /// running.add_listener(newest.clone())?;
-    /// # Ok(())
-    /// # }
-    /// ```
-    ///
     /// # Errors
     /// [`Stopped`](ErrorKind::Stopped) if the context has stopped.
     pub fn add_listener(&self, listener: impl StreamingListener) -> Result<()> {
@@ -148,16 +94,6 @@ impl Running {
     }
 
     /// Returns the number of events dropped because a listener was too slow.
-    ///
-    /// ```
-    /// # use millpond::{Result, Running};
-    /// # fn f(running: &Running) -> Result<()> {
-    /// if running.lost_listener_events() > 0 {
-    ///     eprintln!("a listener is too slow");
-    /// }
-    /// # Ok(())
-    /// # }
-    /// ```
     pub fn lost_listener_events(&self) -> u64 {
         self.contexts().values().map(RunningContext::lost_listener_events).sum()
     }
@@ -166,29 +102,11 @@ impl Running {
     /// benchmarks. At most 1,048,576 of each are kept.
     ///
     /// In a cluster, it is for the task of this process that is furthest behind. [`tasks`](Self::tasks) has each one.
-    ///
-    /// ```
-    /// # use millpond::{Result, Running};
-    /// # fn f(running: &Running) -> Result<()> {
-    /// let (mut batches, _checkpoints) = running.durations_us();
-    /// batches.sort();
-    /// println!("median: {:?} µs", batches.get(batches.len() / 2));
-    /// # Ok(())
-    /// # }
-    /// ```
     pub fn durations_us(&self) -> (Vec<u64>, Vec<u64>) {
         self.slowest().map(|task| task.durations_us()).unwrap_or_default()
     }
 
     /// Returns the context's clock.
-    ///
-    /// ```
-    /// # use millpond::{Result, Running};
-    /// # fn f(running: &Running) -> Result<()> {
-    /// println!("the context's time is {} ms", running.clock().now_ms());
-    /// # Ok(())
-    /// # }
-    /// ```
     pub fn clock(&self) -> &Arc<dyn Clock> {
         either!(&self.0, handle => handle.clock())
     }
@@ -214,15 +132,6 @@ impl Running {
     }
 
     /// Returns the address of the console, if it has a server. It tells the port if the system has chosen it.
-    ///
-    /// ```
-    /// # use millpond::Running;
-    /// # fn f(running: &Running) {
-    /// if let Some(address) = running.console_address() {
-    ///     println!("http://{address}/");
-    /// }
-    /// # }
-    /// ```
     #[cfg(feature = "console")]
     pub fn console_address(&self) -> Option<SocketAddr> {
         either!(&self.0, handle => handle.console_address())

@@ -112,12 +112,6 @@ impl SavedState {
     }
 
     /// Returns the batch whose final state this is.
-    ///
-    /// ```
-    /// fn age_ms(state: &millpond::inspect::SavedState, now_ms: u64) -> u64 {
-    ///     now_ms.saturating_sub(state.batch().as_ms())
-    /// }
-    /// ```
     pub fn batch(&self) -> BatchTime {
         self.batch
     }

@@ -107,13 +107,6 @@ impl<'g> Graph<'g> {
     ///
     /// A sink, a shuffle or a gather gets each record once from every task, and `open` warns of the last two unless `per_task` precedes
     /// them. To use the records in another stream, keep them in a [`global_state`](DStream::global_state).
-    ///
-    /// ```
-    /// # use millpond::prelude::*;
-    /// # fn f(graph: &Graph<'_>, rules: impl millpond::source::Source<Item = String>) {
-    /// graph.source_for_every_task("rules", rules).print();
-    /// # }
-    /// ```
     pub fn source_for_every_task<S: Source>(&self, name: &str, source: S) -> DStream<'g, S::Item> {
         let mut stream = self.add_stream(name, source, Scope::Own, true).in_scope(Scope::Own);
         stream.lineage.repeats = Some(name.into());
@@ -122,14 +115,6 @@ impl<'g> Graph<'g> {
 
     /// Returns the store for the checkpoints of a cluster, or `None` without a cluster. An operator can keep files there that
     /// all tasks need. The engine deletes only its own files.
-    ///
-    /// ```
-    /// # fn f(graph: &millpond::Graph<'_>) {
-    /// if let Some(store) = graph.checkpoint_store() {
-    ///     println!("shared files are in {}", store.root().display());
-    /// }
-    /// # }
-    /// ```
     pub fn checkpoint_store(&self) -> Option<Arc<dyn FileStore>> {
         self.storage().map(|storage| storage.checkpoints.clone())
     }

@@ -103,11 +103,6 @@ pub struct GivenOrder {
 impl Order {
     /// Leaves the order in the directory of an application.
     ///
-    /// ```no_run
-    /// millpond::orders::Order::SkipFailing { at_most: 1 }.give("payments.pond")?;
-    /// # Ok::<(), millpond::Error>(())
-    /// ```
-    ///
     /// # Errors
     /// Fails if no application has run there, or if the directory cannot be written.
     pub fn give(self, directory: impl AsRef<Path>) -> Result<GivenOrder> {

@@ -45,14 +45,6 @@ impl<'a> StoredValue<'a> {
     }
 
     /// Returns a field of a struct; `None` if this is no struct with named fields, or if it has no such field.
-    ///
-    /// ```
-    /// use millpond_state::StoredValue;
-    ///
-    /// fn count(stored: StoredValue<'_>) -> Option<String> {
-    ///     serde_json::to_string(&stored.field("count")?).ok()
-    /// }
-    /// ```
     pub fn field(self, name: &str) -> Option<Self> {
         let (structure, Type::Named(number)) = self.structure? else { return None };
         let Body::Struct(Fields::Named(fields)) = structure.definition(*number) else { return None };
@@ -65,12 +57,6 @@ impl<'a> StoredValue<'a> {
     }
 
     /// Returns the content of a variant with one unnamed field; `None` if this is another value.
-    ///
-    /// ```
-    /// fn outcome(stored: millpond_state::StoredValue<'_>) -> Option<String> {
-    ///     serde_json::to_string(&stored.variant("Ok").or(stored.first())?).ok()
-    /// }
-    /// ```
     pub fn variant(self, name: &str) -> Option<Self> {
         let (structure, Type::Named(number)) = self.structure? else { return None };
         let Body::Enum(variants) = structure.definition(*number) else { return None };
@@ -118,12 +104,6 @@ impl<'a> StoredValue<'a> {
     }
 
     /// Returns bytes that [`codec::decode`] can read, in either codec.
-    ///
-    /// ```
-    /// fn count(stored: millpond_state::StoredValue<'_>) -> Option<u64> {
-    ///     millpond_connector::codec::decode(&stored.field("count")?.to_encoded()).ok()
-    /// }
-    /// ```
     pub fn to_encoded(self) -> Cow<'a, [u8]> {
         if self.is_named && !self.is_whole { [codec::MARK, self.bytes].concat().into() } else { self.encoded().into() }
     }

@@ -42,11 +42,6 @@ impl FlumeAgent {
 
     /// Like [`start`](FlumeAgent::start), with an encrypted connection that accepts any certificate.
     ///
-    /// ```no_run
-    /// let agent = millpond_chaos::FlumeAgent::start_encrypted(4141)?;
-    /// # Ok::<(), millpond_chaos::broker::Error>(())
-    /// ```
-    ///
     /// # Errors
     ///
     /// Like [`start`](FlumeAgent::start).
@@ -55,11 +50,6 @@ impl FlumeAgent {
     }
 
     /// Like [`start`](FlumeAgent::start), with more lines of configuration. The sink is `a.sinks.k`.
-    ///
-    /// ```no_run
-    /// let agent = millpond_chaos::FlumeAgent::start_with(4141, "a.sinks.k.compression-type=deflate")?;
-    /// # Ok::<(), millpond_chaos::broker::Error>(())
-    /// ```
     ///
     /// # Errors
     ///

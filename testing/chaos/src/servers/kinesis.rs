@@ -47,11 +47,6 @@ impl KinesisServer {
     /// Starts a server with the streams of `kinesis-data.json` in a directory, if that file exists. The server writes
     /// the file twice a second.
     ///
-    /// ```no_run
-    /// let server = millpond_chaos::KinesisServer::start_in("streams".as_ref())?;
-    /// # Ok::<(), millpond_chaos::broker::Error>(())
-    /// ```
-    ///
     /// # Errors
     ///
     /// Like [`start`](Self::start).

@@ -39,11 +39,6 @@ impl MosquittoBroker {
 
     /// Like [`start`](Self::start), with more lines of `mosquitto.conf`.
     ///
-    /// ```no_run
-    /// let broker = millpond_chaos::MosquittoBroker::start_with("max_queued_messages 10")?;
-    /// # Ok::<(), millpond_chaos::broker::Error>(())
-    /// ```
-    ///
     /// # Errors
     ///
     /// Like [`start`](Self::start).

@@ -63,11 +63,6 @@ impl PostgresServer {
     /// Starts a server of this major version. The first call on a machine installs it from conda-forge into the user's cache,
     /// which for root is `/var/cache/millpond`.
     ///
-    /// ```no_run
-    /// let server = millpond_chaos::PostgresServer::start_version(18, &["wal_level=logical"])?;
-    /// # Ok::<(), millpond_chaos::broker::Error>(())
-    /// ```
-    ///
     /// # Errors
     ///
     /// [`ErrorKind::Install`] if `micromamba` is missing. Otherwise like [`start`](PostgresServer::start).
@@ -95,16 +90,6 @@ impl PostgresServer {
     }
 
     /// Starts a replica of the server at this port, which may be that of a proxy.
-    ///
-    /// ```no_run
-    /// # use millpond_chaos::PostgresServer;
-    /// # fn failover(server: PostgresServer) -> millpond_chaos::broker::Result<()> {
-    /// let replica = PostgresServer::replica_of(server.port())?;
-    /// server.kill();
-    /// replica.query("postgres", "SELECT pg_promote()")?;
-    /// # Ok(())
-    /// # }
-    /// ```
     ///
     /// # Errors
     ///

@@ -1,6 +1,6 @@
 //! Keys with many values, against plain models: with little memory, through failed tasks, restarts and migrations.
 
-mod collections;
+mod entries;
 mod events;
 mod expiry;
 

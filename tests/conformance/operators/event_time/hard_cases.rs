@@ -5,14 +5,13 @@ use std::time::Duration;
 
 use millpond::event::{Late, Watermarks, Window};
 use millpond::sink::FileSink;
-use millpond::source::{
-    FileSource, Pacing, Plan, PlanRequest, Queue, Replay, Source, SourceOutput, SourcePartition, SourceStart,
-};
-use millpond::{BatchTime, DStream, ErrorKind, Result, StreamingContext, milliseconds, minutes, seconds};
+use millpond::source::{FileSource, Queue};
+use millpond::{DStream, ErrorKind, StreamingContext, milliseconds, minutes, seconds};
 use millpond_testkit::{Collection, TestPond, json};
 
 use super::cases::Marks::{Bounds, Given};
 use super::cases::{check, numbers, sums};
+use super::scripted::{Parts, ScriptedSource, UNSURVEYED};
 use crate::support::warnings::Warnings;
 use crate::support::*;
 
@@ -41,77 +40,8 @@ fn et2_a_record_older_than_the_watermark_counts_while_its_window_is_open() {
     check("ET2", Bounds(0, 0), steps, |events, _| sums(numbers(events).sliding(seconds(15), seconds(5))));
 }
 
-/// The partitions of a batch with the times of their records, in seconds.
-type Parts = &'static [(&'static str, &'static [u64])];
-
-/// Marks a batch for which the survey of the source has failed.
-const UNSURVEYED: (&str, &[u64]) = ("unsurveyed", &[]);
-
 /// The beginnings of windows with their counts, by batch.
 type Windows = Vec<Vec<(u64, u64)>>;
-
-/// Plans the first element for the batch at 1 s, the second at 2 s, and so on. Keeps no other state.
-struct ScriptedSource(&'static [Parts]);
-
-struct Part(&'static str, &'static [u64]);
-
-impl Source for ScriptedSource {
-    type Item = u64;
-
-    fn kind(&self) -> &'static str {
-        "parts"
-    }
-
-    fn identity(&self) -> String {
-        String::new()
-    }
-
-    fn replay(&self) -> Replay {
-        Replay::ByPosition
-    }
-
-    fn start(&mut self, _: SourceStart) -> Result<()> {
-        Ok(())
-    }
-
-    fn plan(&mut self, request: &PlanRequest) -> Result<Plan> {
-        let number = request.time.as_ms() / 1000 - 1;
-        let records = self.0[number as usize].iter().map(|(_, times)| times.len() as u64).sum();
-        let is_unsurveyed = self.0[number as usize].contains(&UNSURVEYED);
-        let watermark_ms = Some(if is_unsurveyed { 0 } else { request.time.as_ms() });
-        Ok(Plan { read: number.to_le_bytes().to_vec(), records, watermark_ms, ..Plan::default() })
-    }
-
-    fn read(&mut self, plan: &Plan) -> Result<Vec<Arc<dyn SourcePartition<u64>>>> {
-        let number = u64::from_le_bytes(plan.read[..].try_into().expect("a number"));
-        let parts = self.0[number as usize].iter().filter(|part| **part != UNSURVEYED);
-        Ok(parts.map(|(name, times)| Arc::new(Part(name, times)) as Arc<dyn SourcePartition<u64>>).collect())
-    }
-
-    fn release(&mut self, _: BatchTime) {}
-
-    fn pacing(&mut self) -> &mut dyn Pacing {
-        self
-    }
-}
-
-impl Pacing for ScriptedSource {
-    fn survey_partitions(&mut self) -> bool {
-        true
-    }
-}
-
-impl SourcePartition<u64> for Part {
-    fn compute(&self, out: &mut dyn SourceOutput<u64>) -> Result<()> {
-        out.records(self.1.to_vec())
-    }
-    fn records(&self) -> u64 {
-        self.1.len() as u64
-    }
-    fn input_partition(&self) -> String {
-        self.0.to_owned()
-    }
-}
 
 /// Counts the records of each ten seconds. Returns the windows and the late records of each batch.
 fn count_tens(batches: &'static [Parts], crash_every: u64) -> (Windows, Vec<Vec<Late<u64>>>) {

@@ -5,5 +5,6 @@ pub(crate) mod cases;
 pub(crate) mod hard_cases;
 pub(crate) mod model;
 pub(crate) mod punctual;
+mod scripted;
 pub(crate) mod timers;
 pub(crate) mod windows;

@@ -23,6 +23,9 @@ use crate::views::keys::{Operator, top};
 use crate::views::plan::columns::{Id, Ids, digest, ids_in};
 use crate::views::plan::{Aggregate, Join, Node, Step, Top, unsupported};
 use crate::views::row::{Change, Row};
+use millpond::extend::FirstRecord;
+use millpond::extend::GraphReplacements;
+use millpond::extend::Retractions;
 
 /// Maximum number of rows that a top keeps in its result. Each change of a partition reads them.
 const MAX_TOP: usize = 10_000;

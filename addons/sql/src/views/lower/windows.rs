@@ -25,6 +25,8 @@ use crate::views::plan::columns::{Id, Ids};
 use crate::views::plan::windows::Window;
 use crate::views::plan::{Node, unsupported};
 use crate::views::row::{self, Cells, NULL, Row};
+use millpond::extend::EventKeyTexts;
+use millpond::extend::EventScreened;
 
 /// The length of a cell with a time of this millennium.
 const BOUND_BYTES: usize = 8;

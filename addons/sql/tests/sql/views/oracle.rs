@@ -12,6 +12,7 @@ use super::history::{Batch, batches, duckdb, snapshot};
 use super::program::{Definition, Form, INPUTS, Program, fed, lines, rows, view};
 use super::queries::{Query, for_batches, for_views};
 use super::setting;
+use millpond_sql::extend::ArrowTables;
 
 /// Number of queries that share a pipeline and its input.
 const ROUND: u64 = 25;

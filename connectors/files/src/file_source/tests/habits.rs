@@ -2,6 +2,7 @@
 
 use super::site::Site;
 use super::*;
+use crate::formats::encoding::Encoding;
 
 /// The position `.` of a source without files: its first bytes, and then zeros.
 fn head(first: &[u8], zeros: usize) -> Option<Vec<PartitionPosition>> {

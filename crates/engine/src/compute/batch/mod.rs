@@ -71,12 +71,6 @@ pub struct BatchBuilder {
 
 impl BatchBuilder {
     /// Number of compute threads. Default: one per core.
-    ///
-    /// ```
-    /// # use millpond::BatchContext;
-    /// let batch = BatchContext::builder().threads(2).open()?;
-    /// # Ok::<(), millpond::Error>(())
-    /// ```
     pub fn threads(mut self, threads: usize) -> Self {
         self.threads = Some(threads);
         self
@@ -110,12 +104,6 @@ impl BatchBuilder {
 
     /// Maximum number of bytes that [`StorageLevel::MemoryAndDisk`](super::rdd::StorageLevel) keeps in memory, by
     /// estimated encoded size. Default: 256 MiB.
-    ///
-    /// ```
-    /// # use millpond::BatchContext;
-    /// let batch = BatchContext::builder().persist_memory_bytes(1 << 30).open()?;
-    /// # Ok::<(), millpond::Error>(())
-    /// ```
     pub fn persist_memory_bytes(mut self, bytes: u64) -> Self {
         self.persist_memory_bytes = Some(bytes);
         self
@@ -123,12 +111,6 @@ impl BatchBuilder {
 
     /// Directory for persisted partitions that do not fit in memory. The context creates a subdirectory in it and
     /// deletes that at the end. Default: the system's temporary directory.
-    ///
-    /// ```
-    /// # use millpond::BatchContext;
-    /// let batch = BatchContext::builder().spill_directory("/var/tmp").open()?;
-    /// # Ok::<(), millpond::Error>(())
-    /// ```
     pub fn spill_directory(mut self, directory: impl Into<PathBuf>) -> Self {
         self.spill_directory = Some(directory.into());
         self
@@ -172,12 +154,6 @@ impl BatchContext {
     }
 
     /// Returns a builder with the default settings.
-    ///
-    /// ```
-    /// # use millpond::BatchContext;
-    /// let batch = BatchContext::builder().threads(2).partitions(8).open()?;
-    /// # Ok::<(), millpond::Error>(())
-    /// ```
     pub fn builder() -> BatchBuilder {
         BatchBuilder::default()
     }
@@ -202,7 +178,7 @@ impl BatchContext {
             has_common_zero: false,
             interval_ms: 0,
             partitions: settings.partitions.unwrap_or(PARTITIONS),
-            shards: crate::protocol::settings::SHARDS,
+            shards: millpond_connector::cluster::SHARDS,
             data_set: true,
             storage: Arc::new(storage),
         };

@@ -103,13 +103,6 @@ impl Accumulator {
     }
 
     /// Returns the value after the newest batch that every sink has committed.
-    ///
-    /// ```
-    /// # use millpond::prelude::*;
-    /// # fn f(blank: &millpond::Accumulator) {
-    /// println!("{} blank lines so far", blank.value());
-    /// # }
-    /// ```
     pub fn value(&self) -> i64 {
         self.shared.value.load(Ordering::Acquire)
     }

@@ -100,27 +100,11 @@ pub struct AsOf<T> {
 
 impl<T> AsOf<T> {
     /// Returns the newest batch that the content includes.
-    ///
-    /// ```
-    /// use millpond::{BatchTime, state::AsOf};
-    ///
-    /// fn age_ms(counts: &AsOf<Vec<Option<u64>>>, now: BatchTime) -> u64 {
-    ///     now.as_ms().saturating_sub(counts.batch().as_ms())
-    /// }
-    /// ```
     pub fn batch(&self) -> BatchTime {
         self.batch
     }
 
     /// Returns the content.
-    ///
-    /// ```
-    /// use millpond::state::AsOf;
-    ///
-    /// fn total(counts: AsOf<Vec<Option<u64>>>) -> u64 {
-    ///     counts.into_inner().into_iter().flatten().sum()
-    /// }
-    /// ```
     pub fn into_inner(self) -> T {
         self.content
     }

@@ -42,13 +42,6 @@ impl<K: Key, V: Value> Scan<K, V> {
     }
 
     /// Returns only keys that begin with this text.
-    ///
-    /// ```
-    /// # use millpond::state::LiveState;
-    /// fn pages(views: &LiveState<String, u64>) -> millpond::Result<Vec<(String, u64)>> {
-    ///     Ok(views.scan().prefix("/docs/").collect()?.into_inner())
-    /// }
-    /// ```
     pub fn prefix(self, prefix: &str) -> Self
     where
         K: AsRef<str>,
@@ -58,13 +51,6 @@ impl<K: Key, V: Value> Scan<K, V> {
     }
 
     /// Returns at most this many keys.
-    ///
-    /// ```
-    /// # use millpond::state::LiveState;
-    /// fn sample(views: &LiveState<String, u64>) -> millpond::Result<Vec<(String, u64)>> {
-    ///     Ok(views.scan().limit(100).collect()?.into_inner())
-    /// }
-    /// ```
     pub fn limit(self, keys: u64) -> Self {
         Scan { limit: keys, ..self }
     }

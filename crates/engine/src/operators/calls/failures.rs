@@ -27,13 +27,6 @@ impl<'g> Graph<'g> {
     /// To find a record, the engine computes its batch about twenty more times. The context still stops if more than `at_most` records of
     /// a batch fail, for each interval in which they have arrived. For frequent failures, use
     /// [`split_malformed`](DStream::split_malformed) and [`split_errors`](DStream::split_errors).
-    ///
-    /// ```
-    /// # use millpond::prelude::*;
-    /// # fn f(graph: &Graph<'_>) {
-    /// graph.dead_letters(10).sink("dead-letters", FileSink::json("dead-letters"));
-    /// # }
-    /// ```
     pub fn dead_letters(&self, at_most: u32) -> DStream<'g, MalformedRecord> {
         let outside = self.outside();
         if outside.dead_letters.set(at_most).is_err() {

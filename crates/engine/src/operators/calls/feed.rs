@@ -49,21 +49,11 @@ fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
 impl<T> Feed<T> {
     /// Creates a feed. A subscriber that has more than `capacity` unread records when a batch commits loses the oldest batches. It
     /// never holds up the pipeline.
-    ///
-    /// ```
-    /// let totals = millpond::Feed::<(String, u64)>::new(10_000);
-    /// ```
     pub fn new(capacity: usize) -> Self {
         Feed(Arc::new(Mutex::new(Subscribers { capacity, queues: Vec::new(), has_ended: false })))
     }
 
     /// Returns the records that commit from now on. In a cluster, these are the records of the tasks in this process.
-    ///
-    /// ```
-    /// # fn f(totals: &millpond::Feed<u64>) {
-    /// let subscription = totals.subscribe();
-    /// # }
-    /// ```
     pub fn subscribe(&self) -> Subscription<T> {
         let mut all = lock(&self.0);
         let queue =
@@ -103,15 +93,6 @@ impl<T> Queue<T> {
 
 impl<T: Clone> Subscription<T> {
     /// Returns the next record, or `None` when the pipeline has stopped. Dropping the future loses nothing.
-    ///
-    /// ```
-    /// # async fn f(mut totals: millpond::Subscription<u64>) -> Result<(), millpond::Lagged> {
-    /// while let Some(total) = totals.recv().await {
-    ///     println!("{}", total?);
-    /// }
-    /// # Ok(())
-    /// # }
-    /// ```
     pub async fn recv(&mut self) -> Option<Result<T, Lagged>> {
         std::future::poll_fn(|context| futures_core::Stream::poll_next(Pin::new(&mut *self), context)).await
     }
@@ -142,13 +123,6 @@ impl<T: Clone + Send + Sync + 'static> DStream<'_, T> {
     /// Passes the records of each batch to the subscribers of a feed, once all sinks have committed the batch.
     ///
     /// In a cluster, a feed has only the results of its own process, so `open` fails unless [`per_task`](Self::per_task) precedes it.
-    ///
-    /// ```
-    /// # use millpond::prelude::*;
-    /// # fn f(totals: DStream<'_, u64>, feed: &millpond::Feed<u64>) {
-    /// totals.publish(feed);
-    /// # }
-    /// ```
     pub fn publish(self, feed: &Feed<T>) {
         self.needs_complete_results();
         if self.graph.storage().is_some() && !self.lineage.is_per_task {

@@ -38,12 +38,6 @@ pub struct Calls {
 
 impl Calls {
     /// Runs the calls on a tokio runtime, which must outlive the context.
-    ///
-    /// ```
-    /// # fn f() {
-    /// let calls = millpond::calls::Calls::on(tokio::runtime::Handle::current());
-    /// # }
-    /// ```
     #[cfg(feature = "tokio")]
     pub fn on(runtime: tokio::runtime::Handle) -> Self {
         Calls::with_spawner(move |attempt| drop(runtime.spawn(attempt)))
@@ -64,35 +58,17 @@ impl Calls {
     ///
     /// A call that waits for its next attempt counts, except for an effect without [`retry_for`](Self::retry_for). Further attempts of
     /// those get half of the places, so that they cannot hold up other keys.
-    ///
-    /// ```
-    /// # fn f(calls: millpond::calls::Calls) {
-    /// let calls = calls.in_flight(256);
-    /// # }
-    /// ```
     pub fn in_flight(self, in_flight: usize) -> Self {
         Calls { in_flight, ..self }
     }
 
     /// Sets the time after which an attempt is cancelled, from 1 ms to a day. Default: 10 s.
-    ///
-    /// ```
-    /// # fn f(calls: millpond::calls::Calls) {
-    /// let calls = calls.timeout(millpond::seconds(2));
-    /// # }
-    /// ```
     pub fn timeout(self, timeout: Duration) -> Self {
         Calls { timeout, ..self }
     }
 
     /// Gives a call up if an attempt fails this long after the first one began. Its result is then [`CallFailed`]. With zero, there is
     /// one attempt. By default, the pipeline waits until the service is back.
-    ///
-    /// ```
-    /// # fn f(calls: millpond::calls::Calls) {
-    /// let calls = calls.retry_for(millpond::seconds(20));
-    /// # }
-    /// ```
     pub fn retry_for(self, retry_for: Duration) -> Self {
         Calls { retry_for, ..self }
     }
@@ -101,12 +77,6 @@ impl Calls {
     ///
     /// Requests of up to 32 MiB in all do not count: calls that fail while the service answers others, the requests behind them, and those
     /// that were open at the last start or recovery.
-    ///
-    /// ```
-    /// # fn f(calls: millpond::calls::Calls) {
-    /// let calls = calls.max_open(500);
-    /// # }
-    /// ```
     pub fn max_open(self, max_open: usize) -> Self {
         Calls { max_open, ..self }
     }

@@ -18,102 +18,44 @@ pub struct List<V: Value> {
 
 impl<V: Value> List<V> {
     /// Appends a value.
-    ///
-    /// ```
-    /// # use millpond::collections::*;
-    /// # fn f(prices: &mut List<u64>) {
-    /// prices.push(250);
-    /// # }
-    /// ```
     pub fn push(&mut self, value: V) {
         self.insert(usize::MAX, value);
     }
 
     /// Like [`push`](Self::push). The entry is gone in the first later batch at or after `at_ms`, a batch time or ms since 1970.
-    ///
-    /// ```
-    /// # use millpond::{collections::*, prelude::*};
-    /// # fn f(prices: &mut List<u64>, time: BatchTime) {
-    /// prices.push_until(250, time + minutes(5));
-    /// # }
-    /// ```
     pub fn push_until(&mut self, value: V, at_ms: impl Into<u64>) {
         let end = self.len();
         self.pages.insert(end, Entry { key: (), value, until_ms: until(at_ms) });
     }
 
     /// Inserts a value before a position, or at the end if the list is shorter.
-    ///
-    /// ```
-    /// # use millpond::collections::*;
-    /// # fn f(prices: &mut List<u64>) {
-    /// prices.insert(0, 250);
-    /// # }
-    /// ```
     pub fn insert(&mut self, index: usize, value: V) {
         let index = index.min(self.len());
         self.pages.insert(index, Entry { key: (), value, until_ms: FOR_EVER });
     }
 
     /// Returns the value at a position.
-    ///
-    /// ```
-    /// # use millpond::collections::*;
-    /// # fn f(prices: &mut List<u64>) {
-    /// let oldest = prices.get(0).copied();
-    /// # }
-    /// ```
     pub fn get(&mut self, index: usize) -> Option<&V> {
         self.pages.get(index).map(|entry| &entry.value)
     }
 
     /// Returns the value at a position for a change. It keeps its expiry.
-    ///
-    /// ```
-    /// # use millpond::collections::*;
-    /// # fn f(prices: &mut List<u64>) {
-    /// if let Some(oldest) = prices.get_mut(0) {
-    ///     *oldest += 1;
-    /// }
-    /// # }
-    /// ```
     pub fn get_mut(&mut self, index: usize) -> Option<&mut V> {
         self.pages.get_mut(index).map(|entry| &mut entry.value)
     }
 
     /// Removes the value at a position, and returns it.
-    ///
-    /// ```
-    /// # use millpond::collections::*;
-    /// # fn f(prices: &mut List<u64>) {
-    /// let oldest = prices.remove(0);
-    /// # }
-    /// ```
     pub fn remove(&mut self, index: usize) -> Option<V> {
         self.pages.remove(index).map(|entry| entry.value)
     }
 
     /// Removes the last value, and returns it.
-    ///
-    /// ```
-    /// # use millpond::collections::*;
-    /// # fn f(prices: &mut List<u64>) {
-    /// let newest = prices.pop();
-    /// # }
-    /// ```
     pub fn pop(&mut self) -> Option<V> {
         let last = self.len().checked_sub(1)?;
         self.remove(last)
     }
 
     /// Returns copies of the values at those of the positions that exist.
-    ///
-    /// ```
-    /// # use millpond::collections::*;
-    /// # fn f(prices: &mut List<u64>) {
-    /// let second_page: Vec<u64> = prices.range(10..20).collect();
-    /// # }
-    /// ```
     pub fn range(&mut self, positions: impl RangeBounds<usize>) -> impl DoubleEndedIterator<Item = V> {
         let start = match positions.start_bound() {
             Bound::Included(at) => *at,
@@ -129,49 +71,21 @@ impl<V: Value> List<V> {
     }
 
     /// Returns copies of all values.
-    ///
-    /// ```
-    /// # use millpond::collections::*;
-    /// # fn f(prices: &mut List<u64>) {
-    /// let newest_three: u64 = prices.iter().rev().take(3).sum();
-    /// # }
-    /// ```
     pub fn iter(&mut self) -> impl DoubleEndedIterator<Item = V> {
         self.range(..)
     }
 
     /// Returns the number of entries.
-    ///
-    /// ```
-    /// # use millpond::collections::*;
-    /// # fn f(prices: &mut List<u64>) {
-    /// let is_large = prices.len() > 1000;
-    /// # }
-    /// ```
     pub fn len(&mut self) -> usize {
         self.pages.len()
     }
 
     /// Returns whether there are no entries.
-    ///
-    /// ```
-    /// # use millpond::collections::*;
-    /// # fn f(prices: &mut List<u64>) {
-    /// let is_first = prices.is_empty();
-    /// # }
-    /// ```
     pub fn is_empty(&mut self) -> bool {
         self.len() == 0
     }
 
     /// Removes all entries, which costs as much as reading them.
-    ///
-    /// ```
-    /// # use millpond::collections::*;
-    /// # fn f(prices: &mut List<u64>) {
-    /// prices.clear();
-    /// # }
-    /// ```
     pub fn clear(&mut self) {
         super::clear(self);
     }

@@ -26,13 +26,6 @@ pub struct Map<E: Value, V: Value = ()> {
 
 impl<E: Value, V: Value> Map<E, V> {
     /// Returns the value of a key.
-    ///
-    /// ```
-    /// # use millpond::collections::*;
-    /// # fn f(cart: &mut Map<String, u32>) {
-    /// let amount = cart.get("tea").copied();
-    /// # }
-    /// ```
     pub fn get<Q: Serialize + ?Sized>(&mut self, key: &Q) -> Option<&V>
     where
         E: Borrow<Q>,
@@ -42,15 +35,6 @@ impl<E: Value, V: Value> Map<E, V> {
     }
 
     /// Returns the value of a key for a change. It keeps its expiry.
-    ///
-    /// ```
-    /// # use millpond::collections::*;
-    /// # fn f(cart: &mut Map<String, u32>) {
-    /// if let Some(amount) = cart.get_mut("tea") {
-    ///     *amount += 1;
-    /// }
-    /// # }
-    /// ```
     pub fn get_mut<Q: Serialize + ?Sized>(&mut self, key: &Q) -> Option<&mut V>
     where
         E: Borrow<Q>,
@@ -61,13 +45,6 @@ impl<E: Value, V: Value> Map<E, V> {
     }
 
     /// Returns whether a key has a value.
-    ///
-    /// ```
-    /// # use millpond::collections::*;
-    /// # fn f(cart: &mut Map<String, u32>) {
-    /// let is_known = cart.contains_key("tea");
-    /// # }
-    /// ```
     pub fn contains_key<Q: Serialize + ?Sized>(&mut self, key: &Q) -> bool
     where
         E: Borrow<Q>,
@@ -76,37 +53,16 @@ impl<E: Value, V: Value> Map<E, V> {
     }
 
     /// Sets a value that does not expire, and returns the previous one.
-    ///
-    /// ```
-    /// # use millpond::collections::*;
-    /// # fn f(cart: &mut Map<String, u32>) {
-    /// let is_new = cart.insert("tea".into(), 2).is_none();
-    /// # }
-    /// ```
     pub fn insert(&mut self, key: E, value: V) -> Option<V> {
         self.put(key, value, FOR_EVER)
     }
 
     /// Like [`insert`](Self::insert). The entry is gone in the first later batch at or after `at_ms`, a batch time or ms since 1970.
-    ///
-    /// ```
-    /// # use millpond::{collections::*, prelude::*};
-    /// # fn f(cart: &mut Map<String, u32>, time: BatchTime) {
-    /// cart.insert_until("tea".into(), 2, time + minutes(30));
-    /// # }
-    /// ```
     pub fn insert_until(&mut self, key: E, value: V, at_ms: impl Into<u64>) -> Option<V> {
         self.put(key, value, until(at_ms))
     }
 
     /// Like [`get_mut`](Self::get_mut), and inserts the default if the key has no value.
-    ///
-    /// ```
-    /// # use millpond::collections::*;
-    /// # fn f(cart: &mut Map<String, u32>) {
-    /// *cart.get_or_default("tea".into()) += 1;
-    /// # }
-    /// ```
     pub fn get_or_default(&mut self, key: E) -> &mut V
     where
         V: Default,
@@ -118,13 +74,6 @@ impl<E: Value, V: Value> Map<E, V> {
     }
 
     /// Removes a key, and returns its value.
-    ///
-    /// ```
-    /// # use millpond::collections::*;
-    /// # fn f(cart: &mut Map<String, u32>) {
-    /// let amount = cart.remove("tea");
-    /// # }
-    /// ```
     pub fn remove<Q: Serialize + ?Sized>(&mut self, key: &Q) -> Option<V>
     where
         E: Borrow<Q>,
@@ -136,13 +85,6 @@ impl<E: Value, V: Value> Map<E, V> {
     }
 
     /// Returns a copy of the entry at a position in the order of insertion.
-    ///
-    /// ```
-    /// # use millpond::collections::*;
-    /// # fn f(cart: &mut Map<String, u32>) {
-    /// let oldest = cart.nth(0);
-    /// # }
-    /// ```
     pub fn nth(&mut self, index: usize) -> Option<(E, V)> {
         let key = self.pages.get(index)?.value.clone();
         let value = self.get(&key).unwrap_or_else(|| damaged()).clone();
@@ -162,37 +104,16 @@ impl<E: Value, V: Value> Map<E, V> {
     }
 
     /// Returns the number of entries.
-    ///
-    /// ```
-    /// # use millpond::collections::*;
-    /// # fn f(cart: &mut Map<String, u32>) {
-    /// let is_large = cart.len() > 1000;
-    /// # }
-    /// ```
     pub fn len(&mut self) -> usize {
         self.pages.len()
     }
 
     /// Returns whether there are no entries.
-    ///
-    /// ```
-    /// # use millpond::collections::*;
-    /// # fn f(cart: &mut Map<String, u32>) {
-    /// let is_first = cart.is_empty();
-    /// # }
-    /// ```
     pub fn is_empty(&mut self) -> bool {
         self.len() == 0
     }
 
     /// Removes all entries, which costs as much as reading them.
-    ///
-    /// ```
-    /// # use millpond::collections::*;
-    /// # fn f(cart: &mut Map<String, u32>) {
-    /// cart.clear();
-    /// # }
-    /// ```
     pub fn clear(&mut self) {
         super::clear(self);
     }

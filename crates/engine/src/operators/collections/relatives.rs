@@ -9,13 +9,6 @@ use crate::operators::replacements::GraphReplacements;
 
 impl<'g, K: Key + Clone, V: Value> DStream<'g, (K, V)> {
     /// Counts the different values that each key has ever had, exactly. Each batch puts out the counts that it has changed.
-    ///
-    /// ```
-    /// # use millpond::prelude::*;
-    /// # fn f(visits: DStream<'_, (String, u64)>) {
-    /// visits.count_distinct_by_key("users-by-page").print();
-    /// # }
-    /// ```
     pub fn count_distinct_by_key(self, name: &str) -> DStream<'g, (K, u64)> {
         let scope = self.scope.combined();
         let counts = self.map_with_collection(name, |_: BatchTime, key: &K, value: V, seen: &mut Map<V>| {

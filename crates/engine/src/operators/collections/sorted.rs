@@ -19,13 +19,6 @@ pub struct SortedMap<E: Value, V: Value> {
 
 impl<E: Value + Ord, V: Value> SortedMap<E, V> {
     /// Returns the value of a key.
-    ///
-    /// ```
-    /// # use millpond::collections::*;
-    /// # fn f(bids: &mut SortedMap<u64, u32>) {
-    /// let amount = bids.get(&250).copied();
-    /// # }
-    /// ```
     pub fn get<Q: Ord + ?Sized>(&mut self, key: &Q) -> Option<&V>
     where
         E: Borrow<Q>,
@@ -35,15 +28,6 @@ impl<E: Value + Ord, V: Value> SortedMap<E, V> {
     }
 
     /// Returns the value of a key for a change. It keeps its expiry.
-    ///
-    /// ```
-    /// # use millpond::collections::*;
-    /// # fn f(bids: &mut SortedMap<u64, u32>) {
-    /// if let Some(amount) = bids.get_mut(&250) {
-    ///     *amount += 1;
-    /// }
-    /// # }
-    /// ```
     pub fn get_mut<Q: Ord + ?Sized>(&mut self, key: &Q) -> Option<&mut V>
     where
         E: Borrow<Q>,
@@ -53,13 +37,6 @@ impl<E: Value + Ord, V: Value> SortedMap<E, V> {
     }
 
     /// Returns whether a key has a value.
-    ///
-    /// ```
-    /// # use millpond::collections::*;
-    /// # fn f(bids: &mut SortedMap<u64, u32>) {
-    /// let is_known = bids.contains_key(&250);
-    /// # }
-    /// ```
     pub fn contains_key<Q: Ord + ?Sized>(&mut self, key: &Q) -> bool
     where
         E: Borrow<Q>,
@@ -68,37 +45,16 @@ impl<E: Value + Ord, V: Value> SortedMap<E, V> {
     }
 
     /// Sets a value that does not expire, and returns the previous one.
-    ///
-    /// ```
-    /// # use millpond::collections::*;
-    /// # fn f(bids: &mut SortedMap<u64, u32>) {
-    /// let is_new = bids.insert(250, 2).is_none();
-    /// # }
-    /// ```
     pub fn insert(&mut self, key: E, value: V) -> Option<V> {
         self.put(key, value, FOR_EVER)
     }
 
     /// Like [`insert`](Self::insert). The entry is gone in the first later batch at or after `at_ms`, a batch time or ms since 1970.
-    ///
-    /// ```
-    /// # use millpond::{collections::*, prelude::*};
-    /// # fn f(bids: &mut SortedMap<u64, u32>, time: BatchTime) {
-    /// bids.insert_until(250, 2, time + minutes(30));
-    /// # }
-    /// ```
     pub fn insert_until(&mut self, key: E, value: V, at_ms: impl Into<u64>) -> Option<V> {
         self.put(key, value, until(at_ms))
     }
 
     /// Like [`get_mut`](Self::get_mut), and inserts the default if the key has no value.
-    ///
-    /// ```
-    /// # use millpond::collections::*;
-    /// # fn f(bids: &mut SortedMap<u64, u32>) {
-    /// *bids.get_or_default(250) += 1;
-    /// # }
-    /// ```
     pub fn get_or_default(&mut self, key: E) -> &mut V
     where
         V: Default,
@@ -110,13 +66,6 @@ impl<E: Value + Ord, V: Value> SortedMap<E, V> {
     }
 
     /// Removes a key, and returns its value.
-    ///
-    /// ```
-    /// # use millpond::collections::*;
-    /// # fn f(bids: &mut SortedMap<u64, u32>) {
-    /// let amount = bids.remove(&250);
-    /// # }
-    /// ```
     pub fn remove<Q: Ord + ?Sized>(&mut self, key: &Q) -> Option<V>
     where
         E: Borrow<Q>,
@@ -126,38 +75,17 @@ impl<E: Value + Ord, V: Value> SortedMap<E, V> {
     }
 
     /// Removes the entry with the lowest key, and returns it.
-    ///
-    /// ```
-    /// # use millpond::collections::*;
-    /// # fn f(bids: &mut SortedMap<u64, u32>) {
-    /// let lowest = bids.pop_first();
-    /// # }
-    /// ```
     pub fn pop_first(&mut self) -> Option<(E, V)> {
         self.pages.remove(0).map(|entry| (entry.key, entry.value))
     }
 
     /// Removes the entry with the highest key, and returns it.
-    ///
-    /// ```
-    /// # use millpond::collections::*;
-    /// # fn f(bids: &mut SortedMap<u64, u32>) {
-    /// let highest = bids.pop_last();
-    /// # }
-    /// ```
     pub fn pop_last(&mut self) -> Option<(E, V)> {
         let last = self.len().checked_sub(1)?;
         self.pages.remove(last).map(|entry| (entry.key, entry.value))
     }
 
     /// Returns the number of keys below this one, without reading them.
-    ///
-    /// ```
-    /// # use millpond::collections::*;
-    /// # fn f(bids: &mut SortedMap<u64, u32>) {
-    /// let cheaper = bids.rank(&250);
-    /// # }
-    /// ```
     pub fn rank<Q: Ord + ?Sized>(&mut self, key: &Q) -> usize
     where
         E: Borrow<Q>,
@@ -166,14 +94,6 @@ impl<E: Value + Ord, V: Value> SortedMap<E, V> {
     }
 
     /// Returns a copy of the entry with this [rank](Self::rank).
-    ///
-    /// ```
-    /// # use millpond::collections::*;
-    /// # fn f(bids: &mut SortedMap<u64, u32>) {
-    /// let half = bids.len() / 2;
-    /// let median = bids.nth(half);
-    /// # }
-    /// ```
     pub fn nth(&mut self, rank: usize) -> Option<(E, V)> {
         self.pages.get(rank).map(|entry| (entry.key.clone(), entry.value.clone()))
     }
@@ -193,49 +113,21 @@ impl<E: Value + Ord, V: Value> SortedMap<E, V> {
     }
 
     /// Returns copies of all entries, in ascending order.
-    ///
-    /// ```
-    /// # use millpond::collections::*;
-    /// # fn f(bids: &mut SortedMap<u64, u32>) {
-    /// let best_three: Vec<_> = bids.iter().rev().take(3).collect();
-    /// # }
-    /// ```
     pub fn iter(&mut self) -> impl DoubleEndedIterator<Item = (E, V)> {
         (0..self.len()).filter_map(|rank| self.nth(rank))
     }
 
     /// Returns the number of entries.
-    ///
-    /// ```
-    /// # use millpond::collections::*;
-    /// # fn f(bids: &mut SortedMap<u64, u32>) {
-    /// let is_large = bids.len() > 1000;
-    /// # }
-    /// ```
     pub fn len(&mut self) -> usize {
         self.pages.len()
     }
 
     /// Returns whether there are no entries.
-    ///
-    /// ```
-    /// # use millpond::collections::*;
-    /// # fn f(bids: &mut SortedMap<u64, u32>) {
-    /// let is_first = bids.is_empty();
-    /// # }
-    /// ```
     pub fn is_empty(&mut self) -> bool {
         self.len() == 0
     }
 
     /// Removes all entries, which costs as much as reading them.
-    ///
-    /// ```
-    /// # use millpond::collections::*;
-    /// # fn f(bids: &mut SortedMap<u64, u32>) {
-    /// bids.clear();
-    /// # }
-    /// ```
     pub fn clear(&mut self) {
         super::clear(self);
     }

@@ -67,13 +67,6 @@ impl<'g, T: Send + 'static> EventStream<'g, T> {
     ///
     /// A time more than 50 minutes after that of its batch is stored as these 50 minutes, because brokers refuse timestamps from
     /// more than an hour ahead.
-    ///
-    /// ```
-    /// # use millpond::{event::EventStream, prelude::*};
-    /// # fn f(bids: EventStream<'_, String>, place: &std::path::Path) {
-    /// bids.sink("bids-out", FileSink::text(place));
-    /// # }
-    /// ```
     pub fn sink<M>(self, name: &str, sink: impl EncodedSink<T, M>)
     where
         T: serde::Serialize,

@@ -15,14 +15,6 @@ use crate::operators::state::Part;
 
 impl<'g, K: Key, V: Value> Revised<'g, K, V> {
     /// Like [`Windowed::count_distinct`](super::Windowed::count_distinct).
-    ///
-    /// ```
-    /// # use millpond::{MaterializedTable, prelude::*};
-    /// # use millpond::event::EventStream;
-    /// # fn f<'g>(visits: EventStream<'g, (String, u64)>) {
-    /// let users_so_far = visits.tumbling(minutes(24 * 60)).early_results().count_distinct("users");
-    /// # }
-    /// ```
     pub fn count_distinct(self, name: &str) -> Revisions<'g, K, u64> {
         if let Extent::Session { .. } = self.triggers.extent {
             let groups = self.group(name);

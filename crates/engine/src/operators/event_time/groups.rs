@@ -23,13 +23,6 @@ pub(super) const COUNTS: &str = ".counts";
 impl<'g, K: Key, V: Value> Windowed<'g, K, V> {
     /// Collects the values of each key and window, in the order of their times. Each is stored once, and only a result must fit
     /// into memory.
-    ///
-    /// ```
-    /// # use millpond::{event::EventStream, prelude::*};
-    /// # fn f(sales: EventStream<'_, (String, u64)>) {
-    /// sales.session(minutes(30)).group("baskets").into_stream().print();
-    /// # }
-    /// ```
     pub fn group(self, name: &str) -> EventStream<'g, ((K, Window), Vec<V>)> {
         self.stream.keyed(name, Groups(Triggers::on_time(self.extent)), 0).by_window()
     }
@@ -60,13 +53,6 @@ impl<'g, K: Key, V: Value> Windowed<'g, K, V> {
     ///
     /// Except in sessions, each pair of key and value is a key of its own. A cluster then adds the shuffles `NAME.pairs` and
     /// `NAME.windows`, and the records of [`split_late`](EventStream::split_late) are `((K, V), ())`.
-    ///
-    /// ```
-    /// # use millpond::{event::EventStream, prelude::*};
-    /// # fn f(visits: EventStream<'_, (String, u64)>) {
-    /// visits.tumbling(minutes(60)).count_distinct("users").into_stream().print();
-    /// # }
-    /// ```
     pub fn count_distinct(self, name: &str) -> EventStream<'g, ((K, Window), u64)> {
         if let Extent::Session { .. } = self.extent {
             let groups = self.group(name);

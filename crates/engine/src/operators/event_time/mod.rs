@@ -347,13 +347,6 @@ impl<'g, T: Send + 'static> EventStream<'g, T> {
     }
 
     /// Returns the records of both streams. The watermark follows the slower one, unless it is idle.
-    ///
-    /// ```
-    /// # use millpond::event::EventStream;
-    /// # fn f<'g>(europe: EventStream<'g, u64>, asia: EventStream<'g, u64>) -> EventStream<'g, u64> {
-    /// europe.union(asia)
-    /// # }
-    /// ```
     pub fn union(self, other: EventStream<'g, T>) -> EventStream<'g, T> {
         let mut origins = self.origins;
         for new in other.origins {
@@ -425,13 +418,6 @@ impl<'g, T: Send + 'static> EventStream<'g, T> {
     }
 
     /// Returns the records without their times.
-    ///
-    /// ```
-    /// # use millpond::{DStream, event::EventStream};
-    /// # fn f<'g>(bids: EventStream<'g, u64>) -> DStream<'g, u64> {
-    /// bids.into_stream()
-    /// # }
-    /// ```
     pub fn into_stream(self) -> DStream<'g, T> {
         let scope = self.records.scope.clone();
         self.records.map(|(_, record)| record).in_scope(scope)

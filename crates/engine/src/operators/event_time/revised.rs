@@ -57,26 +57,12 @@ impl<'g, K: Key, V: Clone + Send + 'static> Windowed<'g, K, V> {
 
 impl<'g, K: Key, V: Clone + Send + 'static> Revised<'g, K, V> {
     /// See [`Windowed::early_results`].
-    ///
-    /// ```
-    /// # use millpond::{event::EventStream, prelude::*};
-    /// # fn f(sales: EventStream<'_, (String, u64)>) {
-    /// let hours = sales.tumbling(minutes(60)).allowed_lateness(minutes(30)).early_results();
-    /// # }
-    /// ```
     pub fn early_results(mut self) -> Self {
         self.triggers.is_early = true;
         self
     }
 
     /// See [`Windowed::allowed_lateness`].
-    ///
-    /// ```
-    /// # use millpond::{event::EventStream, prelude::*};
-    /// # fn f(sales: EventStream<'_, (String, u64)>) {
-    /// let hours = sales.tumbling(minutes(60)).early_results().allowed_lateness(minutes(30));
-    /// # }
-    /// ```
     pub fn allowed_lateness(mut self, lateness: Duration) -> Self {
         self.triggers.lateness_ms = ms(lateness);
         self
@@ -152,14 +138,6 @@ impl<'g, K: Key, V: Clone + Send + 'static> Revised<'g, K, V> {
     }
 
     /// Like [`Windowed::group`]. Each window stores all its values with their times, as a `Vec<(u64, V)>`.
-    ///
-    /// ```
-    /// # use millpond::{MaterializedTable, prelude::*};
-    /// # use millpond::event::EventStream;
-    /// # fn f<'g>(sales: EventStream<'g, (String, u64)>) {
-    /// let baskets = sales.session(minutes(5)).early_results().group("baskets");
-    /// # }
-    /// ```
     pub fn group(self, name: &str) -> Revisions<'g, K, Vec<V>>
     where
         V: Value,

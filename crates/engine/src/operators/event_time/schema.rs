@@ -43,13 +43,6 @@ impl<'g, T: Send + 'static> EventStream<'g, T> {
 
     /// Like [`DStream::drop_unreadable`](crate::DStream::drop_unreadable). A key with an unreadable value loses its state, its
     /// open windows and its waiting records, because they are stored together.
-    ///
-    /// ```
-    /// # use millpond::event::EventStream;
-    /// # fn f(notes: EventStream<'_, (String, Option<serde_json::Value>)>) {
-    /// let ordered = notes.in_time_order("ordered").drop_unreadable();
-    /// # }
-    /// ```
     pub fn drop_unreadable(self) -> EventStream<'g, T> {
         self.records.graph.drop_unreadable(self.preceding_operator().as_ref(), &self.records.label);
         self

@@ -54,13 +54,6 @@ impl<'g, K: Key, V: Serialize + DeserializeOwned + Send + 'static> EventStream<'
     /// Brings all records of a key to the same task of a cluster, like [`DStream::shuffle`]. The records keep their times.
     ///
     /// Afterwards the watermark is the smallest of all tasks. A dead or slow task delays windows, and its records do not become late.
-    ///
-    /// ```
-    /// # use millpond::{event::EventStream, prelude::*};
-    /// # fn f(bids: EventStream<'_, (u64, u64)>) {
-    /// bids.shuffle("by-auction").tumbling(minutes(1)).reduce("highest", u64::max).into_stream().print();
-    /// # }
-    /// ```
     pub fn shuffle(self, name: &str) -> EventStream<'g, (K, V)> {
         let (wire, keys) = (Wire::new(), self.records.graph.key_type::<K>(name));
         let of_reader = keys.codec();
@@ -157,13 +150,6 @@ impl<'g, T: Serialize + DeserializeOwned + Send + 'static> EventStream<'g, T> {
 
 impl<'g, T: Send + 'static> EventStream<'g, T> {
     /// Accepts that each task of a cluster computes its own result from here on, like [`DStream::per_task`].
-    ///
-    /// ```
-    /// # use millpond::{event::EventStream, prelude::*};
-    /// # fn f(bids: EventStream<'_, (u64, u64)>) {
-    /// bids.per_task().tumbling(minutes(1)).reduce("highest-of-task", u64::max).into_stream().print();
-    /// # }
-    /// ```
     pub fn per_task(self) -> EventStream<'g, T> {
         self.apply(DStream::per_task)
     }

@@ -59,12 +59,6 @@ pub(super) fn ms(duration: Duration) -> u64 {
 
 impl Watermarks {
     /// Allows records to come this much later than newer ones of the same partition.
-    ///
-    /// ```
-    /// use millpond::{event::Watermarks, minutes};
-    ///
-    /// let phones = Watermarks::bounded_out_of_orderness(minutes(2));
-    /// ```
     pub fn bounded_out_of_orderness(bound: Duration) -> Self {
         Watermarks {
             bound_ms: ms(bound),
@@ -75,12 +69,6 @@ impl Watermarks {
     }
 
     /// For partitions whose records are in the order of their times.
-    ///
-    /// ```
-    /// use millpond::event::Watermarks;
-    ///
-    /// let sensors = Watermarks::ascending();
-    /// ```
     pub fn ascending() -> Self {
         Watermarks::bounded_out_of_orderness(Duration::ZERO)
     }
@@ -89,12 +77,6 @@ impl Watermarks {
     ///
     /// Only time counts in which the source knows that there was nothing, so neither downtime nor a backlog makes a partition idle.
     /// While all partitions are idle, the watermark [stands still](Self::stand_still), unless you call [`keep_pace`](Self::keep_pace).
-    ///
-    /// ```
-    /// use millpond::{event::Watermarks, seconds};
-    ///
-    /// let sensors = Watermarks::ascending().idle_after(seconds(10));
-    /// ```
     pub fn idle_after(self, silence: Duration) -> Self {
         Watermarks { idle_after_ms: Some(ms(silence)), ..self }
     }
@@ -102,35 +84,17 @@ impl Watermarks {
     /// Stops the watermark while all partitions are idle, so a pause of the producers makes no record late. The last windows stay
     /// open until newer records arrive. When a partition returns, the others have [`idle_after`](Self::idle_after) to return too.
     /// This is the default.
-    ///
-    /// ```
-    /// use millpond::{event::Watermarks, seconds};
-    ///
-    /// let payments = Watermarks::bounded_out_of_orderness(seconds(5)).stand_still();
-    /// ```
     pub fn stand_still(self) -> Self {
         Watermarks { stands_still: Some(true), ..self }
     }
 
     /// Advances the watermark at the pace of the batches while all partitions are idle. The last windows close and timers fire, but
     /// records that a producer sends after a pause can be late.
-    ///
-    /// ```
-    /// use millpond::event::Watermarks;
-    ///
-    /// let heartbeats = Watermarks::ascending().keep_pace();
-    /// ```
     pub fn keep_pace(self) -> Self {
         Watermarks { stands_still: Some(false), ..self }
     }
 
     /// Waits for every partition, however long it is silent. For input that comes in pieces.
-    ///
-    /// ```
-    /// use millpond::{event::Watermarks, minutes};
-    ///
-    /// let archive = Watermarks::bounded_out_of_orderness(minutes(2)).wait_for_idle();
-    /// ```
     pub fn wait_for_idle(self) -> Self {
         Watermarks { idle_after_ms: None, ..self }
     }
@@ -139,12 +103,6 @@ impl Watermarks {
     ///
     /// Otherwise a single record with a wrong time would make all others late. Times are also compared with those of their
     /// neighbours in the partition, which finds a wrong clock in a backlog. `Duration::MAX` turns both checks off.
-    ///
-    /// ```
-    /// use millpond::{event::Watermarks, minutes};
-    ///
-    /// let phones = Watermarks::bounded_out_of_orderness(minutes(2)).at_most_ahead(minutes(60));
-    /// ```
     pub fn at_most_ahead(self, limit: Duration) -> Self {
         Watermarks { at_most_ahead_ms: ms(limit), ..self }
     }

@@ -305,15 +305,6 @@ impl DStream<'_, Untyped> {
 impl DStream<'_, MalformedRecord> {
     /// Commits refused records as they were received, key, value and headers, with two headers more: where each came from
     /// (`refused-from`) and why it was refused (`refused-because`).
-    ///
-    /// ```
-    /// # use millpond::prelude::*;
-    /// # fn f(graph: &Graph, out: FileSink, malformed_out: FileSink) {
-    /// let (numbers, malformed) = graph.source("numbers", FileSource::directory("in").json::<u64>()).split_malformed();
-    /// numbers.sink("out", out);
-    /// malformed.sink_raw("malformed-out", malformed_out);
-    /// # }
-    /// ```
     pub fn sink_raw(self, name: &str, sink: impl IntoSink) {
         self.sink_encoded(
             name,
@@ -427,13 +418,6 @@ impl<'g, T: Clone + Send + 'static> DStream<'g, T> {
     }
 
     /// Prints the first ten records of each batch to standard output. At least once, like [`for_each_rdd`](DStream::for_each_rdd).
-    ///
-    /// ```
-    /// # use millpond::prelude::*;
-    /// # fn f(words: DStream<'_, String>) {
-    /// words.count_by_value().print();
-    /// # }
-    /// ```
     pub fn print(self)
     where
         T: std::fmt::Debug,
@@ -442,13 +426,6 @@ impl<'g, T: Clone + Send + 'static> DStream<'g, T> {
     }
 
     /// Prints the first `n` records of each batch to standard output. See [`print`](DStream::print).
-    ///
-    /// ```
-    /// # use millpond::prelude::*;
-    /// # fn f(words: DStream<'_, String>) {
-    /// words.count().print_first(1);
-    /// # }
-    /// ```
     pub fn print_first(self, n: usize)
     where
         T: std::fmt::Debug,

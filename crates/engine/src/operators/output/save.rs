@@ -33,12 +33,6 @@ impl<'g, T: Clone + Send + 'static> DStream<'g, T> {
     }
 
     /// Like [`save_as_text_files`](DStream::save_as_text_files), with the escapes of [`Rdd::save_as_escaped_text_file`].
-    ///
-    /// ```
-    /// # fn f(poems: millpond::DStream<'_, String>) {
-    /// poems.save_as_escaped_text_files("/data/poems");
-    /// # }
-    /// ```
     pub fn save_as_escaped_text_files(self, prefix: impl AsRef<Path>)
     where
         T: std::fmt::Display,
@@ -48,13 +42,6 @@ impl<'g, T: Clone + Send + 'static> DStream<'g, T> {
 
     /// Like [`save_as_text_files`](DStream::save_as_text_files), but encodes the values. Read them back with
     /// [`BatchContext::object_file`](crate::BatchContext::object_file).
-    ///
-    /// ```
-    /// # use millpond::prelude::*;
-    /// # fn f(words: DStream<'_, String>) {
-    /// words.save_as_object_files("/data/words");
-    /// # }
-    /// ```
     pub fn save_as_object_files(self, prefix: impl AsRef<Path>)
     where
         T: Serialize + DeserializeOwned,

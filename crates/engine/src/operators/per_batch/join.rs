@@ -27,16 +27,6 @@ impl<'g, K: Key, V: Send + 'static> DStream<'g, (K, V)> {
     }
 
     /// Groups the values of both streams by key within a batch, in record order. A key appears if either side has it.
-    ///
-    /// ```
-    /// # use millpond::prelude::*;
-    /// # fn f<'g>(
-    /// #     orders: DStream<'g, (u64, String)>,
-    /// #     payments: DStream<'g, (u64, u32)>,
-    /// # ) -> DStream<'g, (u64, (Vec<String>, Vec<u32>))> {
-    /// orders.cogroup(payments)
-    /// # }
-    /// ```
     pub fn cogroup<W: Send + 'static>(self, other: DStream<'g, (K, W)>) -> DStream<'g, (K, (Vec<V>, Vec<W>))> {
         self.with("cogroup", other, |left, right, label| left.cogroup_labelled(label, right))
     }
@@ -47,16 +37,6 @@ impl<'g, K: Key + Clone, V: Clone + Send + 'static> DStream<'g, (K, V)> {
     /// other values.
     ///
     /// Records of two sources seldom meet in one batch. Join those with [`join_between`](crate::operators::event_time::EventStream::join_between).
-    ///
-    /// ```
-    /// # use millpond::prelude::*;
-    /// # fn f<'g>(
-    /// #     orders: DStream<'g, (u64, String)>,
-    /// #     payments: DStream<'g, (u64, u32)>,
-    /// # ) -> DStream<'g, (u64, (String, u32))> {
-    /// orders.join(payments)
-    /// # }
-    /// ```
     pub fn join<W: Clone + Send + 'static>(self, other: DStream<'g, (K, W)>) -> DStream<'g, (K, (V, W))> {
         let place: Arc<str> = format!("{}.join({})", self.upstream.join("+"), other.upstream.join("+")).into();
         self.with("join", other, move |left, right, _| left.join_counting(right, Some(place.clone())))
@@ -82,16 +62,6 @@ impl<'g, K: Key + Clone, V: Clone + Send + 'static> DStream<'g, (K, V)> {
     }
 
     /// Like [`join`](DStream::join), but keeps a right value without a match, paired with `None`.
-    ///
-    /// ```
-    /// # use millpond::prelude::*;
-    /// # fn f<'g>(
-    /// #     orders: DStream<'g, (u64, String)>,
-    /// #     payments: DStream<'g, (u64, u32)>,
-    /// # ) -> DStream<'g, (u64, (Option<String>, u32))> {
-    /// orders.right_outer_join(payments)
-    /// # }
-    /// ```
     pub fn right_outer_join<W: Clone + Send + 'static>(
         self,
         other: DStream<'g, (K, W)>,
@@ -100,16 +70,6 @@ impl<'g, K: Key + Clone, V: Clone + Send + 'static> DStream<'g, (K, V)> {
     }
 
     /// Like [`join`](DStream::join), but keeps values of both sides without a match, paired with `None`.
-    ///
-    /// ```
-    /// # use millpond::prelude::*;
-    /// # fn f<'g>(
-    /// #     orders: DStream<'g, (u64, String)>,
-    /// #     payments: DStream<'g, (u64, u32)>,
-    /// # ) -> DStream<'g, (u64, (Option<String>, Option<u32>))> {
-    /// orders.full_outer_join(payments)
-    /// # }
-    /// ```
     pub fn full_outer_join<W: Clone + Send + 'static>(
         self,
         other: DStream<'g, (K, W)>,

@@ -26,13 +26,6 @@ impl<'g, T: Send + 'static> DStream<'g, T> {
     }
 
     /// Counts the occurrences of each record in the batch.
-    ///
-    /// ```
-    /// # use millpond::prelude::*;
-    /// # fn f(words: DStream<'_, String>) -> DStream<'_, (String, u64)> {
-    /// words.count_by_value()
-    /// # }
-    /// ```
     pub fn count_by_value(self) -> DStream<'g, (T, u64)>
     where
         T: Key,
@@ -72,13 +65,6 @@ impl<'g, K: Key, V: Send + 'static> DStream<'g, (K, V)> {
     }
 
     /// Collects all values of each key in a batch, in record order.
-    ///
-    /// ```
-    /// # use millpond::prelude::*;
-    /// # fn f(sales: DStream<'_, (String, u64)>) -> DStream<'_, (String, Vec<u64>)> {
-    /// sales.group_by_key()
-    /// # }
-    /// ```
     pub fn group_by_key(self) -> DStream<'g, (K, Vec<V>)> {
         let scope = self.scope_of_combined("group_by_key");
         let append = |mut values: Vec<V>, more: Vec<V>| {

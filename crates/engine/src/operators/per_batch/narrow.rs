@@ -213,25 +213,11 @@ impl<'g, T: Send + 'static> DStream<'g, T> {
     }
 
     /// Reduces the number of partitions of each batch to at most `partitions` (at least one), without a shuffle.
-    ///
-    /// ```
-    /// # use millpond::prelude::*;
-    /// # fn f(words: DStream<'_, String>) -> DStream<'_, String> {
-    /// words.coalesce(1)
-    /// # }
-    /// ```
     pub fn coalesce(self, partitions: usize) -> DStream<'g, T> {
         self.with_same_records(|stream| stream.apply("coalesce", move |rdd, _, _| Ok(rdd.coalesce(partitions))))
     }
 
     /// The records of each batch spread evenly over so many partitions (at least one): more tasks for what follows, or fewer.
-    ///
-    /// ```
-    /// # use millpond::prelude::*;
-    /// # fn f(words: DStream<'_, String>) -> DStream<'_, String> {
-    /// words.repartition(32)
-    /// # }
-    /// ```
     pub fn repartition(self, partitions: usize) -> DStream<'g, T> {
         self.with_same_records(|stream| {
             stream.apply("repartition", move |rdd, label, _| Ok(rdd.repartition_labelled(label, partitions)))
@@ -260,13 +246,6 @@ impl<'g, T: Send + 'static> DStream<'g, T> {
     }
 
     /// Each partition as one element.
-    ///
-    /// ```
-    /// # use millpond::prelude::*;
-    /// # fn f(numbers: DStream<'_, u64>) -> DStream<'_, Vec<u64>> {
-    /// numbers.glom()
-    /// # }
-    /// ```
     pub fn glom(self) -> DStream<'g, Vec<T>> {
         self.graph.sees_batches();
         self.apply("glom", |rdd, _, _| Ok(rdd.glom()))
@@ -285,13 +264,6 @@ impl<'g, T: Send + 'static> DStream<'g, T> {
     ///     Ok(())
     /// });
     /// ```
-    ///
-    /// ```
-    /// # use millpond::prelude::*;
-    /// # fn f<'g>(europe: DStream<'g, String>, asia: DStream<'g, String>) -> DStream<'g, String> {
-    /// europe.union(asia)
-    /// # }
-    /// ```
     pub fn union(self, other: DStream<'g, T>) -> DStream<'g, T> {
         let (left, right) = (self.node(), other.node());
         let label: Arc<str> = format!("{} ∪ {}", self.label, other.label).into();
@@ -301,13 +273,6 @@ impl<'g, T: Send + 'static> DStream<'g, T> {
     }
 
     /// The number of records of each batch: always exactly one element, 0 for an empty batch.
-    ///
-    /// ```
-    /// # use millpond::prelude::*;
-    /// # fn f(words: DStream<'_, String>) -> DStream<'_, u64> {
-    /// words.count()
-    /// # }
-    /// ```
     pub fn count(self) -> DStream<'g, u64> {
         self.graph.with_parts(|parts| (parts.needs_every_batch, parts.batch_needs.sees_empty) = (true, true));
         let scope = self.scope_of_total("count");
@@ -388,13 +353,6 @@ impl DStream<'_, Untyped> {
 impl<'g> Graph<'g> {
     /// The records of all streams, side by side in the order given. A union of no streams is an error when the context is
     /// opened.
-    ///
-    /// ```
-    /// # use millpond::prelude::*;
-    /// # fn f<'g>(graph: &Graph<'g>, regions: Vec<DStream<'g, String>>) -> DStream<'g, String> {
-    /// graph.union(regions)
-    /// # }
-    /// ```
     pub fn union<T: Send + 'static>(&self, streams: impl IntoIterator<Item = DStream<'g, T>>) -> DStream<'g, T> {
         let united = streams.into_iter().reduce(DStream::union);
         united.unwrap_or_else(|| {

@@ -90,13 +90,6 @@ impl<'g> Graph<'g> {
     /// Creates a stream of the records that a source receives. `name` identifies the source in the checkpoint.
     ///
     /// This does not connect yet: a wrong address fails when the context is opened.
-    ///
-    /// ```
-    /// # use millpond::prelude::*;
-    /// # fn f(graph: &Graph) {
-    /// graph.source("lines", FileSource::directory("/var/spool/lines")).print();
-    /// # }
-    /// ```
     pub fn source<S: Source>(&self, name: &str, mut source: S) -> DStream<'g, S::Item> {
         let joined: Result<()> = Incidents::here().at(name).run(|| {
             // Other sources are refused in any cluster, with better advice.

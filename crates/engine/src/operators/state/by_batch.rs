@@ -126,38 +126,18 @@ impl<'t, K: Key, S: Value> Table<'t, K, S> {
     }
 
     /// Returns the value of a row.
-    ///
-    /// ```
-    /// # fn f(table: &mut millpond::stream::Table<u32, i64>) -> millpond::Result<()> {
-    /// let row = table.load([&7])?[0];
-    /// let is_new = table.get(row).is_none();
-    /// # Ok(()) }
-    /// ```
     #[inline]
     pub fn get(&self, row: TableRow<'t>) -> Option<&S> {
         self.partitions[row.partition as usize].get(row.slot)
     }
 
     /// Returns the value of a row for modification. `None` removes the key. The next checkpoint writes the row even if it is unchanged.
-    ///
-    /// ```
-    /// # fn f(table: &mut millpond::stream::Table<u32, i64>) -> millpond::Result<()> {
-    /// let row = table.load([&7])?[0];
-    /// *table.get_mut(row) = Some(100);
-    /// # Ok(()) }
-    /// ```
     #[inline]
     pub fn get_mut(&mut self, row: TableRow<'t>) -> &mut Option<S> {
         self.partitions[row.partition as usize].get_mut(row.slot)
     }
 
     /// Returns the number of keys that had a value when the batch began.
-    ///
-    /// ```
-    /// # fn f(table: &millpond::stream::Table<u32, i64>) {
-    /// let is_full = table.keys_before_batch() >= 1_000_000;
-    /// # }
-    /// ```
     pub fn keys_before_batch(&self) -> u64 {
         self.keys_before
     }

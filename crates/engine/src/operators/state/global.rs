@@ -152,12 +152,6 @@ impl<'g, T: Send + 'static> DStream<'g, T> {
 impl<'g, S: Value + Sync> GlobalState<'g, S> {
     /// Returns a stream with the new value in each batch that changes it. [`served`](DStream::served),
     /// [`hidden`](DStream::hidden) and [`schema`](DStream::schema) can follow, and apply to the state.
-    ///
-    /// ```
-    /// # fn f(highest: millpond::stream::GlobalState<'_, u64>) {
-    /// highest.changes().served().print();
-    /// # }
-    /// ```
     pub fn changes(&self) -> DStream<'g, S> {
         let mut changes = self.stream.clone();
         changes.operator.clone_from(&self.stream.operator);

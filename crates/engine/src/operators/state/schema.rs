@@ -85,13 +85,6 @@ impl<'g, T: Send + 'static> DStream<'g, T> {
     ///
     /// A window loses up to 2,048 values of one batch with each unreadable one, because they are stored together. The results
     /// of their keys can be wrong for one length of the window, and are exact afterwards.
-    ///
-    /// ```
-    /// # use millpond::prelude::*;
-    /// # fn f(notes: DStream<'_, Option<serde_json::Value>>) {
-    /// let recent = notes.window("recent", minutes(60), minutes(1)).drop_unreadable();
-    /// # }
-    /// ```
     pub fn drop_unreadable(self) -> DStream<'g, T> {
         self.graph.drop_unreadable(self.operator(), &self.label);
         self

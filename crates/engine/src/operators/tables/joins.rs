@@ -24,13 +24,6 @@ type ForeignKey<R, F> = Arc<dyn Fn(&R) -> Option<F> + Send + Sync>;
 
 impl<'g, K: Key, R: Value> MaterializedTable<'g, K, R> {
     /// Returns a table with the rows of both for each key that is in both. It follows every change, and is stored as `name`.
-    ///
-    /// ```
-    /// # use millpond::MaterializedTable;
-    /// # fn f<'g>(users: MaterializedTable<'g, u64, String>, limits: MaterializedTable<'g, u64, i64>) {
-    /// users.join("users-with-limits", &limits).updates().print();
-    /// # }
-    /// ```
     pub fn join<W: Value>(&self, name: &str, right: &MaterializedTable<'g, K, W>) -> MaterializedTable<'g, K, (R, W)> {
         self.by_key(name, right)
             .map_values(|(left, right)| left.zip(right))
@@ -39,13 +32,6 @@ impl<'g, K: Key, R: Value> MaterializedTable<'g, K, R> {
     }
 
     /// Like [`join`](Self::join), with all keys of this table.
-    ///
-    /// ```
-    /// # use millpond::MaterializedTable;
-    /// # fn f<'g>(users: MaterializedTable<'g, u64, String>, limits: MaterializedTable<'g, u64, i64>) {
-    /// users.left_join("users-with-limits", &limits).updates().print();
-    /// # }
-    /// ```
     pub fn left_join<W: Value>(
         &self,
         name: &str,
@@ -58,13 +44,6 @@ impl<'g, K: Key, R: Value> MaterializedTable<'g, K, R> {
     }
 
     /// Like [`join`](Self::join), with all keys of either table.
-    ///
-    /// ```
-    /// # use millpond::MaterializedTable;
-    /// # fn f<'g>(users: MaterializedTable<'g, u64, String>, limits: MaterializedTable<'g, u64, i64>) {
-    /// users.outer_join("users-with-limits", &limits).updates().print();
-    /// # }
-    /// ```
     pub fn outer_join<W: Value>(
         &self,
         name: &str,

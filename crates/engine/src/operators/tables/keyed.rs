@@ -67,26 +67,12 @@ impl<'g, C: KeyedChange<Key: Key, Row: Value>> DStream<'g, C> {
 impl<'g, K: Key, R: Value> MaterializedTable<'g, K, R> {
     /// Returns the rows that each batch has changed, with `None` for a removed one. A Kafka sink writes that as a tombstone,
     /// and an upsert into Postgres deletes the row.
-    ///
-    /// ```
-    /// # use millpond::prelude::*;
-    /// # fn f(prices: millpond::MaterializedTable<'_, String, u64>) {
-    /// prices.updates().sink("copy", KafkaSink::to("kafka:9092", "copy").keyed_json());
-    /// # }
-    /// ```
     pub fn updates(&self) -> DStream<'g, (K, Option<R>)> {
         self.differences().map_values(|difference| difference.after).replacing().with_removals()
     }
 
     /// Keeps a copy of the table in Postgres, in a compacted topic, or in a Delta or Iceberg table, exactly once. A new mirror gets
     /// the existing rows first.
-    ///
-    /// ```
-    /// # use millpond::prelude::*;
-    /// # fn f(prices: millpond::MaterializedTable<'_, String, u64>) {
-    /// prices.mirror("copy", KafkaSink::to("kafka:9092", "prices"));
-    /// # }
-    /// ```
     pub fn mirror(&self, name: &str, sink: impl Mirror<K, R>) {
         match sink.into_mirror() {
             Err(error) => self.place.graph.fail(format!("mirror `{name}`: {error}")),

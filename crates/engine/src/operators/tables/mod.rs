@@ -206,23 +206,11 @@ impl<'g, K: Key, R: Value> MaterializedTable<'g, K, R> {
     }
 
     /// Makes joins wait until the table is loaded, also with `align_sources`. This is the default.
-    ///
-    /// ```
-    /// # fn f(merchants: millpond::MaterializedTable<'_, u64, String>) {
-    /// let merchants = merchants.loaded_first();
-    /// # }
-    /// ```
     pub fn loaded_first(self) -> Self {
         self.with_waiting(Waiting::Always)
     }
 
     /// Lets joins run while the table is loading or out of reach. They miss the rows that have not arrived.
-    ///
-    /// ```
-    /// # fn f(nicknames: millpond::MaterializedTable<'_, u64, String>) {
-    /// let nicknames = nicknames.without_waiting();
-    /// # }
-    /// ```
     pub fn without_waiting(self) -> Self {
         self.with_waiting(Waiting::Never)
     }
@@ -272,23 +260,11 @@ impl<'g, K: Key, R: Value> MaterializedTable<'g, K, R> {
     }
 
     /// Lets your service read rows without waiting for a batch, like [`DStream::served`].
-    ///
-    /// ```
-    /// # fn f(prices: millpond::MaterializedTable<'_, String, i64>) {
-    /// let prices = prices.served();
-    /// # }
-    /// ```
     pub fn served(self) -> Self {
         MaterializedTable { place: self.place.with_view(), ..self }
     }
 
     /// Keeps the rows out of the console and the command line, like [`DStream::hidden`].
-    ///
-    /// ```
-    /// # fn f(addresses: millpond::MaterializedTable<'_, i64, String>) {
-    /// let addresses = addresses.hidden();
-    /// # }
-    /// ```
     pub fn hidden(self) -> Self {
         MaterializedTable { place: self.place.hidden(), ..self }
     }

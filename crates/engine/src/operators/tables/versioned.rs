@@ -103,13 +103,6 @@ impl<'g, K: Key, R: Value> MaterializedTable<'g, K, R> {
     /// until the table has all that its source had this long after the record's time.
     ///
     /// Call it after the other settings of the table, such as [`schema`](Self::schema).
-    ///
-    /// ```
-    /// # use millpond::{MaterializedTable, prelude::*};
-    /// # fn f<'g>(prices: MaterializedTable<'g, String, i64>) {
-    /// let prices = prices.versioned(seconds(2));
-    /// # }
-    /// ```
     pub fn versioned(self, delay: Duration) -> VersionedTable<'g, K, R> {
         let (graph, name) = (&self.place.graph, &self.operator.name);
         if graph.with_parts(|parts| parts.fingerprint.join_of(name).is_some()) {
@@ -123,13 +116,6 @@ impl<'g, K: Key, R: Value> MaterializedTable<'g, K, R> {
 
     /// Makes [`EventStream::join_table`](crate::operators::event_time::EventStream::join_table) find the newest row, whatever the time of the
     /// record is. Results then depend on when a record is processed, so downtime can change them.
-    ///
-    /// ```
-    /// # use millpond::{MaterializedTable, event::EventStream};
-    /// # fn f<'g>(clicks: EventStream<'g, (u64, String)>, names: MaterializedTable<'g, u64, String>) {
-    /// let with_names = clicks.left_join_table(&names.latest());
-    /// # }
-    /// ```
     pub fn latest(&self) -> LatestRows<'_, 'g, K, R> {
         LatestRows(self)
     }

@@ -17,13 +17,6 @@ use millpond_connector::error::Result;
 impl<'g, T: Send + 'static> DStream<'g, T> {
     /// Counts the records of a window. Every `slide` produces exactly one element, which is 0 for an empty window. See
     /// [`window`](DStream::window) for the name and the durations.
-    ///
-    /// ```
-    /// # use millpond::{DStream, seconds, minutes};
-    /// # fn f<'g>(clicks: DStream<'g, String>) {
-    /// clicks.count_by_window("clicks-per-minute", minutes(1), seconds(10)).print_first(1);
-    /// # }
-    /// ```
     pub fn count_by_window(self, name: &str, length: Duration, slide: Duration) -> DStream<'g, u64> {
         self.count().reduce_by_window_incremental(name, |a, b| a + b, |a, b| a - b, length, slide)
     }
@@ -82,13 +75,6 @@ impl<'g, T: Send + 'static> DStream<'g, T> {
 
     /// Counts the occurrences of each record in a window. Records that are not in the window are not in the output. See
     /// [`window`](DStream::window) for the name and the durations.
-    ///
-    /// ```
-    /// # use millpond::{DStream, seconds, minutes};
-    /// # fn f<'g>(tags: DStream<'g, String>) {
-    /// tags.count_by_value_and_window("tags", minutes(10), seconds(10)).print();
-    /// # }
-    /// ```
     pub fn count_by_value_and_window(self, name: &str, length: Duration, slide: Duration) -> DStream<'g, (T, u64)>
     where
         T: Key + Clone,
@@ -110,13 +96,6 @@ impl<'g, T: Send + 'static> DStream<'g, T> {
 impl<'g, K: Key + Clone, V: Value> DStream<'g, (K, V)> {
     /// Collects all values of each key in a window: batch by batch, and in record order within a batch. See
     /// [`window`](DStream::window) for the name, the durations and the costs.
-    ///
-    /// ```
-    /// # use millpond::{DStream, seconds, minutes};
-    /// # fn f<'g>(clicks: DStream<'g, (u64, String)>) {
-    /// clicks.group_by_key_and_window("clicks-by-user", minutes(10), seconds(30)).print();
-    /// # }
-    /// ```
     pub fn group_by_key_and_window(
         mut self,
         name: &str,

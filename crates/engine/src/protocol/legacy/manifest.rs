@@ -29,6 +29,11 @@ pub(crate) fn complete(mut manifest: Manifest, version: u32, bytes: &mut Reader<
         if description.contains(", DataFusion ") {
             *description = crate::graph::fingerprint::without_contents(description);
         }
+        // A newer DataFusion must be able to replay what an earlier one has planned.
+        if let Some((before, after)) = description.split_once("DataFusion 5") {
+            *description =
+                format!("{before}DataFusion{}", after.trim_start_matches(|c: char| c.is_ascii_digit() || c == '.'));
+        }
     }
     Ok(manifest)
 }

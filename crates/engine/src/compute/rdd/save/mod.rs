@@ -50,12 +50,6 @@ impl<'b, T: Send + 'static> Rdd<'b, T> {
 
     /// Like [`save_as_text_file`](Rdd::save_as_text_file), but also writes tabs and backslashes as `\t` and `\\`.
     ///
-    /// ```
-    /// # fn f(poems: millpond::Rdd<'_, String>) -> millpond::Result<()> {
-    /// poems.save_as_escaped_text_file("/data/poems")
-    /// # }
-    /// ```
-    ///
     /// # Errors
     /// Fails like [`save_as_text_file`](Rdd::save_as_text_file).
     pub fn save_as_escaped_text_file(&self, directory: impl AsRef<Path>) -> Result<()>

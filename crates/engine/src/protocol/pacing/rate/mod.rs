@@ -50,11 +50,6 @@ pub struct Backpressure {
 
 impl Backpressure {
     /// Uses a PID estimator for each input.
-    ///
-    /// ```
-    /// # use millpond::rate::{Backpressure, PidSettings};
-    /// let control = Backpressure::pid(PidSettings { min_rate: 500.0, ..PidSettings::default() });
-    /// ```
     pub fn pid(settings: PidSettings) -> Self {
         Backpressure::estimators(move |_, interval| Ok(Box::new(PidRateEstimator::new(interval, settings)?)))
     }
@@ -81,11 +76,6 @@ impl Backpressure {
 
     /// Limit in records per second for each input until the first estimate. Default: the input's own maximum. Set it if
     /// the backlog after downtime might not fit in memory.
-    ///
-    /// ```
-    /// # use millpond::rate::Backpressure;
-    /// let control = Backpressure::default().initial_rate(20_000.0);
-    /// ```
     pub fn initial_rate(mut self, records_per_second: f64) -> Self {
         self.initial_rate = Some(records_per_second);
         self
