@@ -35,6 +35,7 @@ mod source_starts;
 mod table_copy;
 mod tables;
 mod threads;
+mod tombstones;
 mod topic_settings;
 mod whole_records;
 

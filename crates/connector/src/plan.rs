@@ -86,7 +86,7 @@ pub struct Plan {
     pub records: u64,
     /// Watermark after this batch, in event-time milliseconds since the epoch: the source expects no older records.
     /// `None` by default. The watermark is logged with the plan, so a replayed batch has the same one. Operators use
-    /// it only after [`Source::survey_partitions`](crate::source::Source::survey_partitions), which gives it another meaning.
+    /// it only after [`Pacing::survey_partitions`](crate::source::Pacing::survey_partitions), which gives it another meaning.
     pub watermark_ms: Option<u64>,
 }
 
@@ -100,6 +100,6 @@ pub struct PlanRequest {
     /// Maximum number of records to plan. `None` if there is no rate limit. With 0, plan only the positions: the source waits for a table.
     pub max_records: Option<u64>,
     /// Plan only records with timestamps up to this one, in ms since the Unix epoch. `None`: no limit. Sources without
-    /// [`Source::next_time`](crate::source::Source::next_time) can ignore it.
+    /// [`Pacing::next_time`](crate::source::Pacing::next_time) can ignore it.
     pub until_ms: Option<u64>,
 }

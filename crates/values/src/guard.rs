@@ -51,11 +51,11 @@ places! {
     ReadState "",
     /// Removal of all state from memory, before a recovery and at shutdown.
     CloseState "",
-    /// `Source::prefetch`.
+    /// `Pacing::prefetch`.
     SourcePrefetch "prefetch",
     /// `Source::start`.
     SourceStart "start",
-    /// `Source::pending_since`.
+    /// `Pacing::pending_since`.
     SourcePendingSince "pending_since",
     /// `Source::plan`.
     SourcePlan "plan",
@@ -65,11 +65,11 @@ places! {
     SourceRelease "release",
     /// `Source::stop_receiving`.
     SourceStopReceiving "stop_receiving",
-    /// `Source::next_time`.
+    /// `Pacing::next_time`.
     SourceNextTime "next_time",
-    /// `Source::has_pending`.
+    /// `Backlog::has_pending`.
     SourceHasPending "has_pending",
-    /// `Source::status` and `Source::is_fetching`.
+    /// `Source::status` and `Pacing::is_fetching`.
     SourceStatus "status",
     /// `Source::stop`.
     SourceStop "stop",

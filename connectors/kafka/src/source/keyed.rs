@@ -63,7 +63,7 @@ impl<D: Decode> KafkaSource<D> {
 /// Methods of `KafkaSource` for extensions.
 #[easy_ext::ext(KafkaSourceKeyed)]
 impl<D: Decode> KafkaSource<D> {
-    /// Like [`co_partitioned`](Self::co_partitioned), for a decoder that returns the pairs itself.
+    /// Like `co_partitioned`, for a decoder that returns the pairs itself.
     pub fn keyed_by_decoder(mut self) -> Self {
         self.options.is_co_partitioned = true;
         self

@@ -47,7 +47,7 @@ pub fn channel<T: Serialize + DeserializeOwned + Send + 'static>() -> (Pusher<T>
 /// Pushes records into a running pipeline. Can be cloned, and used from any thread and any async runtime.
 ///
 /// After a push returns `Ok`, its record is in the log and counts exactly once, whatever fails later. After an error of
-/// kind [`Retry`](millpond_connector::ErrorKind::Retry) the record is not in the log. If the process dies or the future is dropped
+/// kind [`Retry`](crate::ErrorKind::Retry) the record is not in the log. If the process dies or the future is dropped
 /// before the push completes, the record may or may not be in the log, and pushing it again may count it twice. To
 /// avoid that, give each push an id with [`push_with_id`](Pusher::push_with_id), or a sequence number with
 /// [`push_once`](Pusher::push_once).
@@ -82,9 +82,9 @@ impl<T> Pusher<T> {
     /// Pushes a record. The future completes when the record is durable. Concurrent pushes share a sync of the log.
     ///
     /// # Errors
-    /// The future returns [`Retry`](millpond_connector::ErrorKind::Retry) before the context has started and while the log cannot be
-    /// written, [`Stopped`](millpond_connector::ErrorKind::Stopped) after the context has stopped, and
-    /// [`Program`](millpond_connector::ErrorKind::Program) for a value that cannot be encoded.
+    /// The future returns [`Retry`](crate::ErrorKind::Retry) before the context has started and while the log cannot be
+    /// written, [`Stopped`](crate::ErrorKind::Stopped) after the context has stopped, and
+    /// [`Program`](crate::ErrorKind::Program) for a value that cannot be encoded.
     pub fn push(&self, record: T) -> Push<T> {
         self.begin(record, None)
     }
@@ -110,8 +110,8 @@ impl<T> Pusher<T> {
     /// ```
     ///
     /// # Errors
-    /// Like [`push`](Pusher::push), and [`Configuration`](millpond_connector::ErrorKind::Configuration) for an invalid producer name
-    /// or too many producers. [`Program`](millpond_connector::ErrorKind::Program) for a number that was passed over.
+    /// Like [`push`](Pusher::push), and [`Configuration`](crate::ErrorKind::Configuration) for an invalid producer name
+    /// or too many producers. [`Program`](crate::ErrorKind::Program) for a number that was passed over.
     pub fn push_once(&self, producer: &str, sequence: u64, record: T) -> Push<T> {
         self.begin(record, Some(Once::Number(producer, sequence)))
     }
@@ -134,7 +134,7 @@ impl<T> Pusher<T> {
     /// ```
     ///
     /// # Errors
-    /// Like [`push`](Pusher::push), and [`Configuration`](millpond_connector::ErrorKind::Configuration) for an invalid id or a source
+    /// Like [`push`](Pusher::push), and [`Configuration`](crate::ErrorKind::Configuration) for an invalid id or a source
     /// without a retention.
     pub fn push_with_id(&self, id: &str, record: T) -> Push<T> {
         self.begin(record, Some(Once::Id(id)))

@@ -408,7 +408,7 @@ impl<R: Receiver, T> ReceiverSource<R, T> {
     }
 
     /// Keeps transactions of several groups in one batch, for connectors. A group whose position `is_unfinished` waits in the log
-    /// until one follows whose position is not. Has no effect with [`through`](Self::through).
+    /// until one follows whose position is not. Has no effect with `through`.
     pub fn whole_transactions(self, is_unfinished: fn(&[u8]) -> bool) -> Self {
         self.limit(|limits| limits.is_unfinished = Some(is_unfinished))
     }

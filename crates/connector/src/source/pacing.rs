@@ -27,7 +27,7 @@ pub trait Pacing {
     /// source makes surveys: it asks its server for partitions and records that it does not know of. Default: false.
     ///
     /// If so, set [`Plan::watermark_ms`] to the time of a batch once the plan lists every partition that existed when that batch was
-    /// planned, and none is [caught up](SourcePartition::is_caught_up) before the end that it had then. Set it to 0 in other plans.
+    /// planned, and none is [caught up](super::SourcePartition::is_caught_up) before the end that it had then. Set it to 0 in other plans.
     /// The records of a batch advance the watermark only when a plan has confirmed the batch in this way.
     fn survey_partitions(&mut self) -> bool {
         false

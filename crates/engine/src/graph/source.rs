@@ -49,7 +49,7 @@ pub(crate) struct InputPart {
     pub(crate) is_caught_up: bool,
 }
 
-/// Whether a source has made sure that it overlooks no records. See `Source::survey_partitions`.
+/// Whether a source has made sure that it overlooks no records. See `Pacing::survey_partitions`.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) enum Surveyed {
     /// The source makes no surveys, and its plans count as complete.

@@ -55,7 +55,7 @@ impl Running {
     /// A process of a cluster is ready when it has reached the brokers and the store, and all tasks know where their input begins.
     ///
     /// # Errors
-    /// Returns the error that stopped the context, or [`Retry`](ErrorKind::Retry) after `timeout`.
+    /// Returns the error that stopped the context, or [`Retry`](millpond_connector::ErrorKind::Retry) after `timeout`.
     pub fn await_ready(&self, timeout: Duration) -> Result<()> {
         either!(&self.0, handle => handle.await_ready(timeout))
     }
@@ -74,7 +74,7 @@ impl Running {
     /// ```
     ///
     /// # Errors
-    /// Returns the error that stopped the context, or [`Retry`](ErrorKind::Retry) after `timeout`.
+    /// Returns the error that stopped the context, or [`Retry`](millpond_connector::ErrorKind::Retry) after `timeout`.
     pub fn await_committed(&self, time: BatchTime, timeout: Duration) -> Result<()> {
         self.await_each(timeout, |task, left| task.await_committed(time, left))
     }
@@ -93,7 +93,7 @@ impl Running {
     /// ```
     ///
     /// # Errors
-    /// Returns the error that stopped the context, or [`Retry`](ErrorKind::Retry) after `timeout`.
+    /// Returns the error that stopped the context, or [`Retry`](millpond_connector::ErrorKind::Retry) after `timeout`.
     pub fn await_checkpoint(&self, time: BatchTime, timeout: Duration) -> Result<()> {
         self.await_each(timeout, |task, left| task.await_checkpoint(time, left))
     }
@@ -134,7 +134,7 @@ impl Running {
     /// A process of a cluster hands its tasks over to the others.
     ///
     /// # Errors
-    /// Returns the error that stopped the context, if any. Returns [`Stopped`](ErrorKind::Stopped) if the stop exceeds
+    /// Returns the error that stopped the context, if any. Returns [`Stopped`](millpond_connector::ErrorKind::Stopped) if the stop exceeds
     /// its timeout, with the pending work in the message. Nothing is lost: the next start recovers.
     pub fn stop_gracefully(&self) -> Result<()> {
         either!(&self.0, handle => handle.stop_gracefully())
@@ -229,7 +229,7 @@ impl Running {
     /// Blocks until this process runs at least `count` tasks.
     ///
     /// # Errors
-    /// Returns the error that stopped the process, or [`Retry`](ErrorKind::Retry) after `timeout`.
+    /// Returns the error that stopped the process, or [`Retry`](millpond_connector::ErrorKind::Retry) after `timeout`.
     pub fn await_tasks(&self, count: usize, timeout: Duration) -> Result<()> {
         match &self.0 {
             Either::Alone(_) if count <= 1 => Ok(()),

@@ -43,9 +43,9 @@ impl Builder {
     /// ```
     ///
     /// # Errors
-    /// - [`Configuration`](ErrorKind::Configuration) if a setting or name is invalid, an output cannot be exactly-once,
+    /// - [`Configuration`](millpond_connector::ErrorKind::Configuration) if a setting or name is invalid, an output cannot be exactly-once,
     ///   or the directory is in use or belongs to another application.
-    /// - [`Restore`](ErrorKind::Restore) if the directory is corrupt.
+    /// - [`Restore`](millpond_connector::ErrorKind::Restore) if the directory is corrupt.
     pub fn open(self, describe: impl FnOnce(&Graph<'_>) -> Result<()>) -> Result<StreamingContext> {
         Ok(StreamingContext(Either::Alone(self.open_boxed(Box::new(describe))?)))
     }

@@ -68,10 +68,10 @@ impl<K: Key, V: Value> LiveState<K, V> {
     /// In a cluster without `peers`, a key of another process is a `Retry` that names its owner.
     ///
     /// # Errors
-    /// [`Retry`](ErrorKind::Retry) if there is no answer within the
+    /// [`Retry`](millpond_connector::ErrorKind::Retry) if there is no answer within the
     /// [`timeout`](LiveState::timeout), or if 10,000 questions are waiting.
-    /// [`Stopped`](ErrorKind::Stopped), or the error that stopped the context.
-    /// [`Configuration`](ErrorKind::Configuration) in a function of the pipeline, because the read
+    /// [`Stopped`](millpond_connector::ErrorKind::Stopped), or the error that stopped the context.
+    /// [`Configuration`](millpond_connector::ErrorKind::Configuration) in a function of the pipeline, because the read
     /// would wait for its own batch. Read errors.
     pub fn get<Q: Serialize + ?Sized>(&self, key: &Q) -> Result<Option<V>>
     where
@@ -165,7 +165,7 @@ impl<K: Key, V: Value> LiveState<K, V> {
     /// ```
     ///
     /// # Errors
-    /// [`Retry`](ErrorKind::Retry) while no process runs the key's task.
+    /// [`Retry`](millpond_connector::ErrorKind::Retry) while no process runs the key's task.
     pub fn owner_of<Q: Serialize + ?Sized>(&self, key: &Q) -> Result<Option<String>>
     where
         K: Borrow<Q>,

@@ -29,7 +29,7 @@ impl Running {
     /// In a cluster, each key is answered by its task. After `per_task` that is refused: ask each of the [`tasks`](Self::tasks).
     ///
     /// # Errors
-    /// [`Configuration`](ErrorKind::Configuration) if there is no such operator, or if it has other types.
+    /// [`Configuration`](millpond_connector::ErrorKind::Configuration) if there is no such operator, or if it has other types.
     pub fn state<K: Key, V: Value>(&self, name: &str) -> Result<LiveState<K, V>> {
         Ok(LiveState(match &self.0 {
             Either::Alone(context) => Either::Alone(context.state(name)?),
@@ -88,7 +88,7 @@ impl Running {
     /// In a cluster, it hears all tasks of this process, also those that come later.
     ///
     /// # Errors
-    /// [`Stopped`](ErrorKind::Stopped) if the context has stopped.
+    /// [`Stopped`](millpond_connector::ErrorKind::Stopped) if the context has stopped.
     pub fn add_listener(&self, listener: impl StreamingListener) -> Result<()> {
         either!(&self.0, handle => handle.add_listener(listener))
     }

@@ -128,23 +128,10 @@ pub(crate) struct Status {
 
 impl Default for StatusSnapshot {
     fn default() -> Self {
-        let zero = BatchTime::default();
-        let progress = Progress {
-            snapshot: zero,
-            committed: zero,
-            planned: zero,
-            missed_batches: 0,
-            records: 0,
-            batches: 0,
-            recoveries: 0,
-            state_bytes: 0,
-            recovery_ms: 0,
-            crash_cost_ms: 0,
-        };
         StatusSnapshot {
             state: ContextState::Initialized,
             ready: false,
-            progress,
+            progress: Progress::default(),
             failure: None,
             stopping: false,
             stop_limit: Duration::from_secs(10),

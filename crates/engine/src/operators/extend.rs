@@ -93,7 +93,7 @@ impl<'g, T: Send + 'static> DStream<'g, T> {
 /// Methods of `DStream` for extensions.
 #[easy_ext::ext(StreamSlides)]
 impl<'g, T: Send + 'static> DStream<'g, T> {
-    /// Directly after [`named`](Self::named), lets the stream meet those of any slide.
+    /// Directly after `named`, lets the stream meet those of any slide.
     pub fn without_slide(mut self) -> Self {
         self.slide_ms = self.graph.slide_ms_of(&self.label, &[]);
         self.graph.set_slide_ms(&self.label, self.slide_ms);

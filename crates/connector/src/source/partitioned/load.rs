@@ -1,4 +1,4 @@
-//! Finds out when plans have reached the ends that the partitions of a log had at one moment, for `Source::is_loaded`.
+//! Finds out when plans have reached the ends that the partitions of a log had at one moment, for `Pacing::is_loaded`.
 
 use std::sync::Arc;
 use std::sync::mpsc::{Receiver, TryRecvError, channel};

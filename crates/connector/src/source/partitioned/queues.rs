@@ -257,7 +257,7 @@ impl<K: Ord + Clone, B: Buffer, O> Queues<K, B, O> {
         self.failure.is_none() && self.discarded.is_empty() && self.partitions.values().all(is_idle)
     }
 
-    /// See [`Source::is_behind`](crate::source::Source::is_behind).
+    /// See [`Backlog::is_behind`](crate::source::Backlog::is_behind).
     pub fn are_behind(&self, limits: &PartitionLimits) -> bool {
         let ready = self.partitions.values().filter(|queue| !queue.is_held_back && !queue.waiting.is_empty());
         let unplanned: u64 =

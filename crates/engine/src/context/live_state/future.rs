@@ -11,11 +11,11 @@ use crate::threads::pending::Pending;
 use crate::threads::reply::Reply;
 use millpond_connector::error::Result;
 
-/// A future of the values of several keys, from [`LiveState::get_many_async`](super::LiveState::get_many_async).
+/// A future of the values of several keys, from [`LiveState::get_many_async`](crate::state::LiveState::get_many_async).
 #[must_use = "an answer arrives when the future is polled"]
 pub struct GetMany<V>(pub(crate) Step<V>);
 
-/// A future of the value of a key, from [`LiveState::get_async`](super::LiveState::get_async).
+/// A future of the value of a key, from [`LiveState::get_async`](crate::state::LiveState::get_async).
 #[must_use = "an answer arrives when the future is polled"]
 pub struct Get<V>(pub(crate) GetMany<V>);
 

@@ -14,7 +14,7 @@ pub(crate) type Each<'a, K, V> = dyn FnMut(K, V) -> Result<bool> + 'a;
 type Read<K, V> = Box<dyn FnOnce(u64, &mut Each<'_, K, V>) -> Result<BatchTime> + Send>;
 type Filter<K> = Box<dyn Fn(&K) -> bool + Send>;
 
-/// A scan of an operator's state, from [`LiveState::scan`](super::LiveState::scan). The order of the keys is unspecified.
+/// A scan of an operator's state, from [`LiveState::scan`](crate::state::LiveState::scan). The order of the keys is unspecified.
 ///
 /// It reads files, so it takes longer than a single answer. In asynchronous code, run it on a thread for blocking work.
 #[must_use = "a scan reads nothing before `collect` or `for_each`"]

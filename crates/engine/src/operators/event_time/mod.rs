@@ -427,7 +427,7 @@ impl<'g, T: Send + 'static> EventStream<'g, T> {
 /// Methods of `EventStream` for extensions.
 #[easy_ext::ext(EventPieces)]
 impl<'g, T: Send + 'static> EventStream<'g, T> {
-    /// Like [`try_map_chunks`](Self::try_map_chunks), with results that come in pieces. For the Python package.
+    /// Like `try_map_chunks`, with results that come in pieces. For the Python package.
     pub fn try_map_pieces<U: Send + 'static, I: Iterator<Item = millpond_connector::Result<Vec<U>>>>(
         self,
         f: impl Fn(Vec<T>) -> I + Send + Sync + 'static,

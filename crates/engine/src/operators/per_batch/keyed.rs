@@ -174,7 +174,7 @@ impl<'g, K: Key, V: Send + 'static> DStream<'g, (K, V)> {
         self
     }
 
-    /// Like [`try_map_pieces`](Self::try_map_pieces), with exactly one result for each value. For the Python package.
+    /// Like `try_map_pieces`, with exactly one result for each value. For the Python package.
     pub fn try_map_value_pieces<U: Send + 'static, I: Iterator<Item = millpond_connector::Result<Vec<U>>>>(
         self,
         f: impl Fn(Vec<V>) -> I + Send + Sync + 'static,

@@ -306,7 +306,7 @@ impl<'g, T: Send + 'static> DStream<'g, T> {
 /// Methods of `DStream` for extensions.
 #[easy_ext::ext(StreamPieces)]
 impl<'g, T: Send + 'static> DStream<'g, T> {
-    /// Like [`try_map`](Self::try_map), for runs of neighbouring records that weigh about `limit` together.
+    /// Like `try_map`, for runs of neighbouring records that weigh about `limit` together.
     pub fn try_map_runs<U: Send + 'static>(
         self,
         (weigh, limit): (fn(&T) -> usize, usize),
@@ -317,7 +317,7 @@ impl<'g, T: Send + 'static> DStream<'g, T> {
         self.apply("try_map", move |rdd, label, _| Ok(rdd.merge_runs(label, merge.clone()))).in_scope(scope)
     }
 
-    /// Like [`try_map_chunks`](Self::try_map_chunks), with results that come in pieces. For the Python package.
+    /// Like `try_map_chunks`, with results that come in pieces. For the Python package.
     pub fn try_map_pieces<U: Send + 'static, E: Into<BoxError>, I: Iterator<Item = Result<Vec<U>, E>>>(
         self,
         f: impl Fn(Vec<T>) -> I + Send + Sync + 'static,

@@ -126,7 +126,7 @@ impl<'g, T: Serialize + DeserializeOwned + Send + 'static> DStream<'g, T> {
 /// Methods of `DStream` for extensions.
 #[easy_ext::ext(Retractions)]
 impl<'g, T: Serialize + DeserializeOwned + Send + 'static> DStream<'g, T> {
-    /// Says whether later records can take earlier ones back. If so, none becomes a dead letter in a [`gather`](Self::gather) that
+    /// Says whether later records can take earlier ones back. If so, none becomes a dead letter in a `gather` that
     /// directly follows.
     pub fn retracting(self, retracts: bool) -> Self {
         DStream { retracts, ..self }

@@ -273,7 +273,7 @@ impl<'g, K: Key, R: Value> MaterializedTable<'g, K, R> {
 /// Methods of `MaterializedTable` for extensions.
 #[easy_ext::ext(TableKeyForms)]
 impl<'g, K: Key, R: Value> MaterializedTable<'g, K, R> {
-    /// Like [`DStream::key_forms`].
+    /// Like `DStream::key_forms`.
     pub fn key_forms(&self) -> crate::graph::key_forms::KeyForms {
         self.operator.forms.clone()
     }

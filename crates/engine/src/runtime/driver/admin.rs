@@ -140,7 +140,7 @@ impl Driver {
             self.admin.open[number].outcome = Some(self.replan(unplanned)?);
         }
         self.withdraw_unfit_plans(unplanned)?;
-        let (planned, outside) = (self.journal.planned(), self.contacts.outside.clone());
+        let (planned, outside) = (self.journal.planned(), self.calls.outside.clone());
         self.admin.fixed = self.fixed_until();
         // Another machine of a cluster lacks the plan that has failed.
         self.admin.until = Some(planned).filter(|planned| *planned > self.admin.fixed && self.member.is_none());
@@ -315,8 +315,7 @@ impl Driver {
         });
         let span_ms = self.journal.plans.get(batch).and_then(|plan| plan.span_ms).unwrap_or(0);
         let intervals = u32::try_from(span_ms / self.settings.interval_ms()).unwrap_or(u32::MAX).max(1);
-        let standing =
-            self.contacts.outside.dead_letters.get().map(|at_most| (at_most.saturating_mul(intervals), None));
+        let standing = self.calls.outside.dead_letters.get().map(|at_most| (at_most.saturating_mul(intervals), None));
         ordered
             .chain(standing)
             .filter(|(at_most, _)| *at_most > 0)
@@ -342,8 +341,7 @@ impl Driver {
 
     pub(super) fn advise_to_skip(&mut self, batch: BatchTime) {
         self.list_records(Some(batch));
-        let can_skip =
-            self.contacts.unlogged.contains_key(&batch) || !self.contacts.outside.with_due_calls().is_empty();
+        let can_skip = self.calls.unlogged.contains_key(&batch) || !self.calls.outside.with_due_calls().is_empty();
         let Some(plan) = self.journal.plans.get(batch).filter(|plan| plan.records() > 0 || can_skip) else { return };
         let input = plan.sources.iter().flat_map(partitions).map(|(partition, range)| format!("{partition} {range}"));
         let way_out = match &self.admin.searched {
@@ -356,7 +354,7 @@ impl Driver {
             }
         };
         let input = if plan.records() == 0 { "no input".into() } else { listed(input.collect()) };
-        let of_state = match self.contacts.outside.with_due_calls().is_empty() {
+        let of_state = match self.calls.outside.with_due_calls().is_empty() {
             true => String::new(),
             false => format!(
                 ". If the state of a key is at fault, `{COMMAND} forget {} OPERATOR KEY` drops it",

@@ -104,7 +104,7 @@ impl Driver {
     /// Returns the newest batch that a sink may have. Without cursors, that is each batch whose answers an earlier release has logged.
     pub(super) fn fixed_until(&self) -> BatchTime {
         let known = self.outputs.replayed(self.machine.committed).max(self.journal.manifest.batch);
-        known.max(if self.has_cursors() { self.contacts.given } else { self.journal.plans.answered_earlier() })
+        known.max(if self.has_cursors() { self.calls.given } else { self.journal.plans.answered_earlier() })
     }
 
     pub(super) fn is_fixed(&self, batch: BatchTime) -> bool {
@@ -119,8 +119,7 @@ impl Driver {
         if self.is_fixed(batch) {
             return self.journal.plans.answers(batch);
         }
-        let mut answers =
-            self.contacts.unlogged.get(&batch).cloned().unwrap_or_else(|| self.journal.plans.answers(batch));
+        let mut answers = self.calls.unlogged.get(&batch).cloned().unwrap_or_else(|| self.journal.plans.answers(batch));
         self.add_letters(batch, &mut answers);
         answers
     }
@@ -144,11 +143,11 @@ impl Driver {
             may_differ: self.settings.accept_changed_program || self.inputs.can_lose_records(),
             tables,
             is_live: !is_fixed && batch >= self.journal.plans.answered(),
-            is_news: batch > self.contacts.published,
+            is_news: batch > self.calls.published,
             to_skip,
             lead_ms: self.journal.plans.get(batch).and_then(|plan| plan.lead_ms),
             run: self.journal.run,
-            added: self.contacts.added.clone(),
+            added: self.calls.added.clone(),
             is_impatient: self.admin.is_impatient(batch),
             ..Occasion::default()
         }
@@ -156,17 +155,17 @@ impl Driver {
 
     /// Keeps what an attempt of a batch has added to its answers. Returns whether there is any.
     pub(super) fn take_answers(&mut self) -> bool {
-        let Occasion { batch, answers, .. } = std::mem::take(&mut *self.contacts.outside.occasion());
+        let Occasion { batch, answers, .. } = std::mem::take(&mut *self.calls.outside.occasion());
         let has_new = answers.0.len() > self.journal.plans.answers(batch).0.len();
         if has_new {
-            self.contacts.unlogged.insert(batch, answers);
+            self.calls.unlogged.insert(batch, answers);
         }
         has_new
     }
 
     /// Makes the answers of a computed batch those of its plan.
     pub(super) fn settle_answers(&mut self, batch: BatchTime) -> Result<()> {
-        if let Some(answers) = self.contacts.unlogged.remove(&batch) {
+        if let Some(answers) = self.calls.unlogged.remove(&batch) {
             let new = Answers(answers.0[self.journal.plans.answers(batch).0.len()..].to_vec());
             self.journal.plans.set_answers(batch, answers);
             for Skipped { strand: (source, ..), record, order, .. } in Skipped::all_in(&new)? {
@@ -174,23 +173,23 @@ impl Driver {
                 self.reporting.observer.metrics().skipped(source.split('/').next().unwrap_or_default());
             }
         }
-        self.contacts.unlogged.retain(|of, _| *of > batch);
+        self.calls.unlogged.retain(|of, _| *of > batch);
         Ok(())
     }
 
     /// Called when this process begins to commit.
     pub(super) fn begin_contacts(&mut self) {
-        self.machine.awaits_calls = self.contacts.open_calls().next().is_some();
+        self.machine.awaits_calls = self.calls.open_calls().next().is_some();
         // Without cursors, an earlier process may have published all that it has planned.
-        self.contacts.published = if self.has_cursors() { self.machine.committed } else { self.machine.planned };
+        self.calls.published = if self.has_cursors() { self.machine.committed } else { self.machine.planned };
         self.settle_orders(self.machine.committed);
     }
 
     /// Sends the calls and publishes the records of the batches up to a committed one.
     pub(super) fn release(&mut self, committed: BatchTime) {
-        self.contacts.published = self.contacts.published.max(committed);
-        self.contacts.readable.iter().for_each(|state| state.show_no_older_than(committed));
-        self.contacts.each(|part| part.committed(committed));
+        self.calls.published = self.calls.published.max(committed);
+        self.calls.readable.iter().for_each(|state| state.show_no_older_than(committed));
+        self.calls.each(|part| part.committed(committed));
         self.settle_orders(committed);
     }
 
@@ -225,20 +224,20 @@ impl Driver {
 
     /// Holds the sources while too many calls are open. If batch time waits too, only outcomes get batches.
     pub(super) fn hold_for_calls(&mut self) {
-        self.inputs.is_full = self.contacts.open_calls().any(|calls| calls.is_full());
-        let waits = self.inputs.is_full && self.contacts.goes_by_arrival && self.inputs.have_timed_arrivals();
-        self.contacts.holds_time = waits;
+        self.inputs.is_full = self.calls.open_calls().any(|calls| calls.is_full());
+        let waits = self.inputs.is_full && self.calls.goes_by_arrival && self.inputs.have_timed_arrivals();
+        self.calls.holds_time = waits;
         // A batch that takes a whole interval is spent only when no further outcome is in sight.
         let has_work = |calls: OpenCalls| {
             calls.needs_batch || calls.answered > 0 && (self.may_plan_between() || calls.awaited() == 0)
         };
-        self.machine.is_held = waits && !(self.has_rested() && self.contacts.open_calls().any(has_work));
+        self.machine.is_held = waits && !(self.has_rested() && self.calls.open_calls().any(has_work));
     }
 
     /// Returns the time of a batch that must not follow the clock, because it would overtake received records.
     pub(super) fn waiting_time(&self, next: BatchTime) -> Option<BatchTime> {
         let between = || self.machine.planned + Duration::from_millis(1);
-        self.contacts.holds_time.then(|| if self.may_plan_between() { between() } else { next })
+        self.calls.holds_time.then(|| if self.may_plan_between() { between() } else { next })
     }
 
     /// Returns when to look at the open calls again.
@@ -251,11 +250,10 @@ impl Driver {
         if !self.machine.only_awaits_calls() {
             return Flow::Continue(());
         }
-        let (open, answered) =
-            self.contacts.open_calls().fold((0, 0), |sum, of| (sum.0 + of.open, sum.1 + of.answered));
+        let (open, answered) = self.calls.open_calls().fold((0, 0), |sum, of| (sum.0 + of.open, sum.1 + of.answered));
         let is_late = self.clock.stop_time_left().is_some_and(|left| left <= self.settings.graceful_stop_timeout() / 2);
         let needs_batch =
-            self.machine.computed == self.machine.planned && self.contacts.open_calls().any(|of| of.needs_batch);
+            self.machine.computed == self.machine.planned && self.calls.open_calls().any(|of| of.needs_batch);
         if needs_batch || answered > 0 && (answered >= open || is_late) {
             self.handle(Event::Waiting(true))?;
         }

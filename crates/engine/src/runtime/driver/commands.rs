@@ -91,7 +91,7 @@ impl Driver {
         };
         millpond_connector::failpoints::reach("plan-synced");
         self.inputs.planned(&plan);
-        self.rhythm.planned(&plan, self.clock.now());
+        self.idleness.planned(&plan, self.clock.now());
         self.bound_orders(plan.last);
         self.turn.planned(plan.records(), || self.inputs.backlog_records(), self.clock.now());
         self.reporting.planned(&plan, self.clock.now_ms());
@@ -121,10 +121,10 @@ impl Driver {
         let (inputs, empty) = read?;
         let (incarnation, store) = (self.mailbox.incarnation, self.state.store()?);
         let elapsed_ms = plan.elapsed_ms.unwrap_or(times.interval_ms);
-        let looks_ahead = self.rhythm.may_sleep && plan.records() == 0;
+        let looks_ahead = self.idleness.may_sleep && plan.records() == 0;
         let is_range = times.first < times.last && !legacy.batches.computes_all_missed;
         // An outcome may be logged for any batch of the range.
-        let may_skip = self.rhythm.may_sleep && is_range && self.answers(batch).0.is_empty();
+        let may_skip = self.idleness.may_sleep && is_range && self.answers(batch).0.is_empty();
         Ok(Job {
             incarnation,
             records: plan.records(),
@@ -148,7 +148,7 @@ impl Driver {
         self.begin_result(batch)?;
         let job = self.job(batch, false)?;
         self.begun = self.begun.max(batch);
-        *self.contacts.outside.occasion() = self.occasion(batch);
+        *self.calls.outside.occasion() = self.occasion(batch);
         let is_new = batch > self.machine.committed;
         if let Some(plan) = self.journal.plans.get(batch).filter(|_| is_new) {
             self.member.iter_mut().for_each(|member| member.crash_loop.begin(plan));
@@ -181,7 +181,7 @@ impl Driver {
                     self.inputs.ramp.computed(plan.records(), took + unread, allowed);
                     if let Some(capacity) = &mut self.inputs.capacity {
                         let answers = self
-                            .contacts
+                            .calls
                             .unlogged
                             .get(&batch)
                             .map_or_else(|| self.journal.plans.answers(batch).bytes(), |new| new.bytes());
@@ -327,7 +327,7 @@ impl Driver {
         // Only full checkpoints are uploaded, and the next owner needs one of the last batch (CL14).
         Event::Waiting(
             self.inputs.have_unlogged()
-                || self.rhythm.owes_offsets
+                || self.idleness.owes_offsets
                 || self.member.is_some() && self.machine.ends_with_changes(),
         )
     }

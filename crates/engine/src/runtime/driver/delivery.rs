@@ -162,7 +162,7 @@ impl Driver {
                 }
             }
         }
-        let standing = self.contacts.outside.dead_letters.get().map_or(0, |at_most| *at_most as usize);
+        let standing = self.calls.outside.dead_letters.get().map_or(0, |at_most| *at_most as usize);
         while let Some(refusal) = self.offer(all, None)? {
             let Some((index, row)) = self.find_refused(all)? else { return Err(self.refused(all, None, &refusal)) };
             let allows = |(given, skipped): &&mut (GivenOrder, Vec<String>)| matches!(given.order, Order::SkipFailing { at_most } if skipped.len() < at_most as usize);
@@ -185,7 +185,7 @@ impl Driver {
     fn leave_out(&mut self, owed: &mut Owed, row: u64, reason: &str) -> Result<String> {
         let sink = self.outputs.sinks[owed.sink].name.clone();
         if owed.skipped.insert(row)
-            && self.contacts.outside.dead_letters.get().is_some()
+            && self.calls.outside.dead_letters.get().is_some()
             && let Some(letter) = self.letter(owed, row)?
         {
             self.post_letter(&sink, MalformedRecord { reason: reason.chars().take(REASON_CHARS).collect(), ..letter })?;

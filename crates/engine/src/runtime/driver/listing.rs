@@ -64,7 +64,7 @@ impl Driver {
     }
 
     pub(super) fn answered_calls(&self, batch: BatchTime) -> Vec<(String, String, Vec<u8>)> {
-        self.contacts.outside.answered_calls(&self.journal.plans.answers(batch))
+        self.calls.outside.answered_calls(&self.journal.plans.answers(batch))
     }
 
     fn write_list(&mut self, lines: impl FnOnce(&mut Self, &mut dyn FnMut(Value)) -> Result<()>) -> Result<()> {

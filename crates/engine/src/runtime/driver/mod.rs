@@ -1,9 +1,13 @@
 //! The driver: the thread that owns the state machine. It receives messages, passes them to the machine as events, and
 //! executes the resulting commands.
 //!
-//! Its data is divided among five owners, each with its own file. A method that needs only one of them belongs to it;
-//! those that need several are methods of the driver: [`commands`], [`checkpoints`] and
-//! [`recover`].
+//! Each of its fields owns one kind of data, and has the methods that need no other. The files here have those that need several:
+//!
+//! - `start` and `recover` lead from an opened directory to the first batch, with `results`, `delivery` and `replay`.
+//! - `lifecycle` then takes a step for each message. `commands` plans, computes and commits, and `checkpoints` saves.
+//! - `pacing` finds out when no batch is needed, and `waiting` and `watch` do what goes on without one.
+//! - `failures` turns errors into events. `search` finds the record that causes one, and `withdraw` takes back its plan.
+//! - `admin` carries out the commands of operators, `calls` serves requests and calls, and `follower` applies another's results.
 
 pub(crate) mod admin;
 pub(crate) mod calls;
@@ -86,7 +90,7 @@ pub(crate) struct Driver {
     memory: Memory,
     questions: Questions,
     barriers: Barriers,
-    contacts: CallDriver,
+    calls: CallDriver,
     admin: AdminCommands,
     turn: Turn,
     /// How long the start of this process took.
@@ -101,7 +105,7 @@ pub(crate) struct Driver {
     replay: Replay,
     following: follower::Following,
     results: results::Results,
-    rhythm: pacing::Idleness,
+    idleness: pacing::Idleness,
 }
 
 impl Driver {
@@ -380,8 +384,8 @@ impl Driver {
 
     /// Closes threads, state, sinks and log, then stops the sources (case J13).
     pub(crate) fn finish(mut self, mut failure: Option<Error>) {
-        self.contacts.keep_effects(false);
-        self.contacts.interrupt();
+        self.calls.keep_effects(false);
+        self.calls.interrupt();
         self.pass_barriers();
         failure.iter().for_each(|error| self.barriers.fail(error));
         let now_ms = self.clock.now_ms();
@@ -391,9 +395,9 @@ impl Driver {
         reporting.observer.stopped(failure.as_ref(), now_ms);
         inputs.refuse();
         let directory = state.close(mailbox);
-        self.contacts.reset();
+        self.calls.reset();
         if self.resources.control.process.is_none() {
-            self.contacts.each(|part| part.end(failure.as_ref()));
+            self.calls.each(|part| part.end(failure.as_ref()));
         }
         if let Some(mut member) = member {
             let leave = |limit: Result<Duration>| member.leave(&outputs, self.machine.snapshot, limit?);

@@ -74,14 +74,14 @@ impl Wake for Silence {
 impl Driver {
     pub(super) fn quiet_until_ms(&self) -> u64 {
         let of_sinks =
-            self.outputs.committer.idle_until().filter(|_| self.rhythm.may_sleep && !self.rhythm.owes_offsets);
-        of_sinks.map_or(0, |time| time.as_ms().min(self.rhythm.due_ms))
+            self.outputs.committer.idle_until().filter(|_| self.idleness.may_sleep && !self.idleness.owes_offsets);
+        of_sinks.map_or(0, |time| time.as_ms().min(self.idleness.due_ms))
     }
 
     /// Notes a commit up to `batch`, before the machine does.
     pub(super) fn note_offsets(&mut self, batch: BatchTime) {
         let mut later = self.journal.plans.after(self.machine.committed).skip(1).flat_map(|plan| &plan.sources);
-        self.rhythm.owes_offsets = self.rhythm.may_sleep
+        self.idleness.owes_offsets = self.idleness.may_sleep
             && batch == self.machine.planned
             && later.any(|of| of.plan.records > 0 && self.journal.fingerprint.kind_of(&of.source) == Some("kafka"));
     }
@@ -89,8 +89,8 @@ impl Driver {
     /// Notes when the operators are due. A replay does not count, because they resume their calls only after it.
     pub(super) fn note_due(&mut self, batch: BatchTime, due_ms: u64) {
         let is_live = batch > self.fixed_until() && batch >= self.journal.plans.answered();
-        let may_change = self.rhythm.has_schedules && self.machine.waiting_records() > 0;
-        self.rhythm.due_ms = if is_live && !may_change { due_ms } else { 0 };
+        let may_change = self.idleness.has_schedules && self.machine.waiting_records() > 0;
+        self.idleness.due_ms = if is_live && !may_change { due_ms } else { 0 };
     }
 
     /// Returns whether the batches up to this one can be left out. If so, the alarm rings when another one is needed.
@@ -98,7 +98,7 @@ impl Driver {
         let is_needed = !self.machine.may_sleep(until)
             || !self.mailbox.alarm.set()
             || self.barriers.wait_beyond(self.machine.planned)
-            || self.contacts.open_calls().any(|calls| calls.answered > 0 || calls.needs_batch)
+            || self.calls.open_calls().any(|calls| calls.answered > 0 || calls.needs_batch)
             || self.admin.has_orders()
             || self.inputs.catch_up.is_running()
             || self.replay.holds_upkeep();
@@ -113,27 +113,27 @@ impl Driver {
 
     /// Returns whether the program and its sinks take batches between two multiples of the interval.
     pub(super) fn may_plan_between(&self) -> bool {
-        self.rhythm.may_hurry && self.outputs.committer.idle_until().is_some()
+        self.idleness.may_hurry && self.outputs.committer.idle_until().is_some()
     }
 
     /// Returns whether the newest plan is computed, and old enough for a further one that the clock has not asked for.
     pub(super) fn has_rested(&self) -> bool {
-        self.machine.computed == self.machine.planned && self.rhythm.look_at.is_none_or(|at| at <= self.clock.now())
+        self.machine.computed == self.machine.planned && self.idleness.look_at.is_none_or(|at| at <= self.clock.now())
     }
 
     /// Returns when [`hurry`](Self::hurry) has something to do.
     pub(super) fn backlog_due(&self, now: Instant) -> Option<Instant> {
         let looks =
             self.machine.has_room() && !self.machine.is_held && self.inputs.may_be_behind() && self.may_plan_between();
-        looks.then(|| self.rhythm.look_at.unwrap_or(now))
+        looks.then(|| self.idleness.look_at.unwrap_or(now))
     }
 
     /// Keeps a stop from running ahead of the clock with the batches that only the engine's limits make necessary.
     pub(super) fn stop_pace(&self) -> StopPace {
-        let is_limited = || self.inputs.limit_a_stop() || self.contacts.open_calls().any(|calls| calls.needs_batch);
+        let is_limited = || self.inputs.limit_a_stop() || self.calls.open_calls().any(|calls| calls.needs_batch);
         match self.clock.is_stopping() && !self.clock.is_manual && is_limited() {
             true if self.may_plan_between() => StopPace::Between,
-            true if self.contacts.goes_by_arrival => StopPace::WithClock,
+            true if self.calls.goes_by_arrival => StopPace::WithClock,
             _ => StopPace::Ahead,
         }
     }
@@ -143,7 +143,7 @@ impl Driver {
         if self.backlog_due(now).is_none_or(|due| now < due) {
             return Flow::Continue(());
         }
-        self.rhythm.look_at = Some(now + BACKLOG_GAP);
+        self.idleness.look_at = Some(now + BACKLOG_GAP);
         if self.inputs.are_behind() { self.handle(Event::Backlog(self.clock.now_ms())) } else { Flow::Continue(()) }
     }
 }

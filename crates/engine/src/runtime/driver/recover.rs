@@ -76,10 +76,10 @@ impl Driver {
         let has_given = !can_move
             && stored.0.keys().any(|name| name.ends_with(".answers"))
             && stored.0.keys().all(|name| stored.kind_of(name) != Some("sink"));
-        self.contacts.given = if has_given { self.journal.plans.answered_earlier() } else { BatchTime::default() };
-        let replayed = replayed.max(self.contacts.given);
+        self.calls.given = if has_given { self.journal.plans.answered_earlier() } else { BatchTime::default() };
+        let replayed = replayed.max(self.calls.given);
         let fingerprint = &self.journal.replaying_program(can_move || has_given);
-        self.contacts.added =
+        self.calls.added =
             self.journal.fingerprint.0.keys().filter(|name| !fingerprint.0.contains_key(*name)).cloned().collect();
         self.journal.checkpoint().check_fingerprint(fingerprint, replayed, accepted).inspect_err(needs_old)?;
         opened?;
@@ -97,8 +97,8 @@ impl Driver {
             self.check_removed_sinks(committed)?;
             // Publish a checkpoint for the new program before its first batch runs (H12).
             let mut manifest = self.manifest_for_new_program();
-            if replayed > snapshot && (self.logs_results() || !self.contacts.added.is_empty()) {
-                manifest.additions = Some(Additions { names: self.contacts.added.to_vec(), replayed });
+            if replayed > snapshot && (self.logs_results() || !self.calls.added.is_empty()) {
+                manifest.additions = Some(Additions { names: self.calls.added.to_vec(), replayed });
             }
             self.ask_role(role::Event::Changing)?;
             self.state.publish(&manifest)?;
@@ -116,7 +116,7 @@ impl Driver {
         self.create_note(committed);
         self.start_sources(unplanned)?;
         self.machine = Machine::new(self.machine.schedule(), snapshot, committed, self.journal.plans.planned());
-        if !self.contacts.added.is_empty() {
+        if !self.calls.added.is_empty() {
             // An added sink begins at the checkpoint, but readers have seen later state.
             self.machine.reached = replayed;
         }
@@ -194,7 +194,7 @@ impl Driver {
         let (snapshot, replayed) = (manifest.batch, self.batches_after(manifest.batch));
         self.expect_replay(self.outputs.replayed(committed))?;
         self.release(committed);
-        self.contacts.reset();
+        self.calls.reset();
         self.search()?;
         self.open_state()?;
         // The cursor of an aborted commit would keep a stop from naming its last checkpoint.
@@ -212,8 +212,8 @@ impl Driver {
         self.mailbox.incarnation += 1;
         self.inputs.ramp.interrupted();
         self.results.ordered = BatchTime::default();
-        self.contacts.keep_effects(self.admin.suspect.is_some());
-        self.contacts.interrupt();
+        self.calls.keep_effects(self.admin.suspect.is_some());
+        self.calls.interrupt();
         self.outputs.abort()?;
         self.state.await_threads(&self.clock.runtime)?;
         self.mailbox.drop_reports();
@@ -234,7 +234,7 @@ impl Driver {
     }
 
     pub(super) fn drop_state(&mut self) -> Result<()> {
-        self.contacts.interrupt();
+        self.calls.interrupt();
         self.state.await_threads(&self.clock.runtime)?;
         self.state.close_store();
         self.has_committed_state = None;

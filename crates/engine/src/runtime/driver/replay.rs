@@ -53,7 +53,7 @@ impl Driver {
     /// Leaves the processors to the batches that must be computed again, up to the first that is not committed. Reading
     /// further input waits until then. Compacting state and verifying files wait up to [`QUIET_MS`] more.
     pub(super) fn begin_replay(&mut self) {
-        self.rhythm.due_ms = 0;
+        self.idleness.due_ms = 0;
         let has_records = self.has_records_to_replay();
         (self.replay.is_running, self.replay.quiet_until_ms) = (has_records, None);
         self.inputs.pause_polling(has_records);

@@ -110,7 +110,7 @@ impl Driver {
                 self.admin.searched = Some((suspect, Some(why.to_string())));
             }
         }
-        self.contacts.unlogged.insert(batch, answers);
+        self.calls.unlogged.insert(batch, answers);
         Ok(())
     }
 
@@ -124,7 +124,7 @@ impl Driver {
     }
 
     fn try_job(&mut self, job: Job, trial: Trial, occasion: Occasion, deadline: Instant) -> Result<Option<Error>> {
-        *self.contacts.outside.occasion() =
+        *self.calls.outside.occasion() =
             Occasion { is_trial: true, is_live: false, is_news: false, to_skip: Vec::new(), ..occasion };
         let report = self.state.try_batch(job, trial);
         while self.clock.now() < deadline {
@@ -146,7 +146,7 @@ impl Search<'_> {
     /// Searches the input. If what earlier batches have left is at fault, it also searches the calls that have become due, operator by operator.
     fn run(&mut self, at_most: usize) -> Result<()> {
         let of_input = self.search_input(at_most);
-        self.idle = self.driver.contacts.outside.with_due_calls();
+        self.idle = self.driver.calls.outside.with_due_calls();
         if of_input.is_ok() || !self.is_older || self.idle.is_empty() {
             return of_input;
         }
@@ -281,7 +281,7 @@ impl Search<'_> {
         self.driver.open_state()?;
         let outcome = self.compute(trial, probe);
         self.driver.drop_state()?;
-        self.driver.contacts.reset();
+        self.driver.calls.reset();
         outcome
     }
 
@@ -308,7 +308,7 @@ impl Search<'_> {
             cursors.push((number, driver.cursor_at(batch)));
         }
         let failure = driver.try_job(job, trial, occasion, self.deadline)?;
-        self.answers.0 = driver.contacts.outside.occasion().answers.0.split_off(self.found.len());
+        self.answers.0 = driver.calls.outside.occasion().answers.0.split_off(self.found.len());
         if failure.is_some() || cursors.is_empty() {
             return Ok(failure);
         }

@@ -91,7 +91,7 @@ impl Opened {
 
         // The tasks of a cluster report to each other in every batch, and a test with a manual clock expects each one.
         let is_regular = resources.storage.is_some() || clock.until(clock.now_ms()).is_none();
-        let rhythm = if is_regular { Idleness::default() } else { Idleness::of(&parts.graph.batch_needs) };
+        let idleness = if is_regular { Idleness::default() } else { Idleness::of(&parts.graph.batch_needs) };
         let goes_by_time = parts.graph.needs_every_batch || !parts.graph.batch_needs.schedules.is_empty();
         let reporter = mailbox.reporter("commits");
         let at_work = status.read().sink_at_work.clone();
@@ -141,7 +141,7 @@ impl Opened {
             shares_commits: outputs.shares_commits,
         };
         let mut driver = Driver {
-            contacts: CallDriver::new(&mut parts, &mailbox),
+            calls: CallDriver::new(&mut parts, &mailbox),
             admin: Default::default(),
             barriers: Default::default(),
             machine: Machine::new(schedule, manifest.batch, manifest.batch, journal.plans.planned()),
@@ -168,7 +168,7 @@ impl Opened {
             replay: Replay::default(),
             following: Default::default(),
             results: Default::default(),
-            rhythm,
+            idleness,
         };
         let (is_new, began_ms) = (driver.journal.runs.is_empty(), driver.clock.now_ms());
         let goal = driver.resources.control.goal();

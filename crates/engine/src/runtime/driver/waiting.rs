@@ -114,7 +114,7 @@ impl Driver {
         self.apply_results(applied)?;
         self.state.open_operators(&self.settings.renamed)?;
         self.state.set_limit(self.settings.limits.state);
-        self.contacts.outside.signals.watch.set_interrupted(false);
+        self.calls.outside.signals.watch.set_interrupted(false);
         self.try_batches(|batch| applied < batch && batch <= committed, self.clock.now() + super::search::LIMIT)?;
         self.state.show(committed);
         Ok(())

@@ -11,7 +11,7 @@ impl Driver {
     /// Applies new limits if other contexts of the process have been opened or closed.
     fn share_memory(&mut self) {
         let limits = self.memory.parts();
-        self.contacts.outside.signals.outcome_bytes.store(limits.batch(), Ordering::Relaxed);
+        self.calls.outside.signals.outcome_bytes.store(limits.batch(), Ordering::Relaxed);
         if std::mem::replace(&mut self.settings.limits, limits) != limits {
             self.inputs.set_limit(limits.input);
             self.state.set_limit(limits.state);
@@ -40,7 +40,7 @@ impl Driver {
         self.free_bytes().into_iter().for_each(|bytes| metrics.disk_free(bytes));
         let outage_ms = self.reporting.status.read().outage_ms(now_ms);
         metrics.troubles(outage_ms, self.clock.lead_ms());
-        metrics.calls(&mut self.contacts.outside.signals.figures());
+        metrics.calls(&mut self.calls.outside.signals.figures());
     }
 
     pub(super) fn free_bytes(&self) -> Option<u64> {

@@ -38,7 +38,7 @@ impl Driver {
             .map(|plan| plan.last)
             .chain(self.admin.sought_after())
             .chain(is_seen_early.then_some(self.begun))
-            .chain((!is_ordered).then_some(self.contacts.published));
+            .chain((!is_ordered).then_some(self.calls.published));
         let kept = kept.fold(self.fixed_until(), BatchTime::max).min(self.journal.planned());
         // Only the log may have the content of a file by now.
         let is_lost = |of: &SourcePlan| {
@@ -56,7 +56,7 @@ impl Driver {
 
     /// Effects are made idempotent by their batch time, so a batch that they may have seen keeps its records.
     fn kept_at_stop(&self) -> BatchTime {
-        self.kept_until(false).max(if self.contacts.has_effects { self.begun } else { BatchTime::default() })
+        self.kept_until(false).max(if self.calls.has_effects { self.begun } else { BatchTime::default() })
     }
 
     /// Tells the machine when a graceful stop has no time for further batches.
@@ -120,7 +120,7 @@ impl Driver {
 
     /// Only cursors show how far an earlier release has come, and effects are made idempotent by their batch time.
     pub(super) fn may_plan_again(&self) -> bool {
-        self.has_cursors() && !self.contacts.has_effects
+        self.has_cursors() && !self.calls.has_effects
     }
 
     /// Returns the number of withdrawn plans.
