@@ -105,10 +105,13 @@ impl<D> Source<D> {
     }
     pub fn limit(mut self, count: u64) -> Self {
     }
-    #[doc(hidden)]
-    /// For connectors.
+}
+#[easy_ext::ext(SourceKinds)]
+impl<D> Source<D> {
     pub fn kind(self) -> Self {
     }
+}
+impl<D> Source<D> {
     pub fn filter(
         mut self,
         accepts: impl Fn(&str) -> bool + 'static,

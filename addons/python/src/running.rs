@@ -33,6 +33,10 @@ impl Running {
         detached(py, || if gracefully { self.handle.stop_gracefully() } else { self.handle.stop() })
     }
 
+    fn has_stopped(&self, py: Python<'_>) -> bool {
+        py.detach(|| self.handle.context_state() == millpond::ContextState::Stopped)
+    }
+
     fn give_signs_of_life(&self) {
         self.handle.give_signs_of_life()
     }

@@ -9,7 +9,6 @@ use millpond_connector::clock::{Clock, SystemClock};
 use millpond_connector::http::{self, Roots};
 use millpond_connector::source::OwnedRecord;
 use millpond_connector::{BatchTime, Result};
-use percent_encoding::percent_decode_str;
 use ureq::http::{HeaderValue, Response, Uri};
 use ureq::{Agent, Body};
 
@@ -210,21 +209,19 @@ impl Group<'_> {
 /// Sends the URL's login percent-decoded, or else literally, because a password may contain a `%`.
 fn log_in(options: &HttpSource, roots: &Roots, last: &Position) -> Result<Response<Body>, ureq::Error> {
     let has_header = options.headers.iter().any(|(name, _)| name.eq_ignore_ascii_case("authorization"));
-    if let Some(login) = decoded_login(&options.url).filter(|_| !has_header) {
-        let response = request(&options.clone().header("authorization", login), roots, last)?;
-        if !matches!(response.status().as_u16(), 401 | 403) || response.headers().contains_key("retry-after") {
-            return Ok(response);
-        }
+    let response = request(options, roots, last)?;
+    let is_refused = matches!(response.status().as_u16(), 401 | 403) && !response.headers().contains_key("retry-after");
+    match literal_login(&options.url).filter(|_| is_refused && !has_header) {
+        Some(login) => request(&options.clone().header("authorization", login), roots, last),
+        None => Ok(response),
     }
-    request(options, roots, last)
 }
 
-/// Returns the header for a login with escapes, which `ureq` does not decode.
-fn decoded_login(url: &str) -> Option<String> {
+/// Returns the header for a login with escapes, which `ureq` would decode.
+fn literal_login(url: &str) -> Option<String> {
     let uri: Uri = url.parse().ok()?;
     let (login, _) = uri.authority()?.as_str().rsplit_once('@').filter(|(login, _)| login.contains('%'))?;
-    let decoded: Vec<u8> = percent_decode_str(login).chain((!login.contains(':')).then_some(b':')).collect();
-    Some(format!("Basic {}", BASE64_STANDARD.encode(decoded)))
+    Some(format!("Basic {}", BASE64_STANDARD.encode(format!("{login}{}", if login.contains(':') { "" } else { ":" }))))
 }
 
 fn request(options: &HttpSource, roots: &Roots, last: &Position) -> Result<Response<Body>, ureq::Error> {

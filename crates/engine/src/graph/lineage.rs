@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use crate::operators::state::KeyType;
+use super::key_types::KeyType;
 
 /// What the batches of a stream are made of. Later variants depend more on their bounds.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]

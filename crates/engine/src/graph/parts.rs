@@ -24,7 +24,7 @@ pub(crate) struct GraphParts {
     pub(crate) sources: Vec<AnySource>,
     /// The numbers of those whose stream has several handles.
     pub(crate) cloned_sources: Vec<usize>,
-    pub(crate) key_types: Vec<Arc<crate::operators::state::KeyType>>,
+    pub(crate) key_types: Vec<Arc<super::key_types::KeyType>>,
     pub(crate) joins: Vec<super::key_forms::JoinedKeys>,
     pub(crate) on_input_rules: Option<super::input_rules::OnInputRules>,
     pub(crate) sinks: Vec<SinkEntry>,
