@@ -25,7 +25,7 @@ fn build_library() {
     let sources = fs::read_dir("preload").expect("the folder `preload`").map(|entry| entry.expect("an entry").path());
     let sources = sources.filter(|path| path.extension().is_some_and(|ending| ending == "c"));
     let mut build = cc::Build::new();
-    build.std("gnu11").opt_level(2).pic(true).warnings(true).extra_warnings(true).debug(false);
+    build.std("gnu23").opt_level(2).pic(true).warnings(true).extra_warnings(true).debug(false);
     // Fortified functions would be additional names for the same calls.
     for flag in ["-fvisibility=hidden", "-U_FORTIFY_SOURCE"] {
         build.flag(flag);

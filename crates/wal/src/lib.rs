@@ -55,7 +55,6 @@ pub use scan::{ScanReport, scan};
 pub use walk::Corruption;
 
 /// Names of the failpoints.
-#[cfg_attr(not(feature = "failpoints"), allow(dead_code, reason = "the macro drops them"))]
 mod failpoints {
     pub(crate) const APPENDED: &str = "log-appended";
     pub(crate) const SYNCED: &str = "log-synced";

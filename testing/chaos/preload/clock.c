@@ -42,7 +42,7 @@ INTERPOSED int gettimeofday(struct timeval *restrict time, void *restrict zone)
     (void)zone;
     struct timespec now;
     int result = clock_gettime(CLOCK_REALTIME, &now);
-    if (result == 0 && time)
+    if (result == 0)
         *time = (struct timeval){.tv_sec = now.tv_sec, .tv_usec = now.tv_nsec / 1000};
     return result;
 }

@@ -103,7 +103,7 @@ __attribute__((constructor)) static void begin(void)
     int fd = syscall(SYS_openat, AT_FDCWD, path, O_RDWR | O_CLOEXEC);
     if (fd < 0)
         refuse("no control file", path);
-    void *memory = mmap(NULL, CONTROL_BYTES, PROT_READ | PROT_WRITE, MAP_SHARED, fd, 0);
+    void *memory = mmap(nullptr, CONTROL_BYTES, PROT_READ | PROT_WRITE, MAP_SHARED, fd, 0);
     if (memory == MAP_FAILED)
         refuse("cannot map the control file", path);
     close(fd);
@@ -125,8 +125,8 @@ static unsigned calls_of(char *text)
         {"truncate", CALL_TRUNCATE}, {"read", CALL_READ}, {"sync", CALL_SYNC}, {"sync-directory", CALL_SYNC_DIRECTORY},
     };
     unsigned calls = 0;
-    char *rest = NULL;
-    for (char *name = strtok_r(text, ",", &rest); name; name = strtok_r(NULL, ",", &rest)) {
+    char *rest = nullptr;
+    for (char *name = strtok_r(text, ",", &rest); name; name = strtok_r(nullptr, ",", &rest)) {
         size_t i = 0, count = sizeof names / sizeof *names;
         while (i < count && strcmp(names[i].name, name) != 0)
             i++;
@@ -154,8 +154,8 @@ static void read_rules(uint64_t generation)
     text[sizeof text - 1] = 0;
     rules_count = 0;
     cut_after = 0;
-    char *rest = NULL;
-    for (char *line = strtok_r(text, "\n", &rest); line; line = strtok_r(NULL, "\n", &rest)) {
+    char *rest = nullptr;
+    for (char *line = strtok_r(text, "\n", &rest); line; line = strtok_r(nullptr, "\n", &rest)) {
         char calls[256], action[16];
         struct rule *rule = &rules[rules_count];
         if (sscanf(line, "cut %lu", &cut_after) == 1)
@@ -312,7 +312,7 @@ bool whole_path(int directory, const char *path, char whole[PATH_MAX])
         if (known)
             strcpy(whole, path);
     } else {
-        known = directory == AT_FDCWD ? getcwd(whole, PATH_MAX) != NULL : path_of(directory, whole);
+        known = directory == AT_FDCWD ? getcwd(whole, PATH_MAX) != nullptr : path_of(directory, whole);
         known = known && strlen(whole) + 1 + strlen(path) < PATH_MAX;
         if (known) {
             strcat(whole, "/");

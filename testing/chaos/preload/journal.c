@@ -71,7 +71,7 @@ static void put(enum record kind, uint64_t inode, uint64_t number, const struct 
 
 void journal_name(enum record kind, uint64_t inode, const char *path, const char *to)
 {
-    struct iovec rest[3] = {{(void *)path, strlen(path)}, {NULL, 0}, {NULL, 0}};
+    struct iovec rest[3] = {{(void *)path, strlen(path)}, {nullptr, 0}, {nullptr, 0}};
     if (to) {
         rest[1] = (struct iovec){(void *)"", 1};
         rest[2] = (struct iovec){(void *)to, strlen(to)};
@@ -81,13 +81,13 @@ void journal_name(enum record kind, uint64_t inode, const char *path, const char
 
 void journal_bytes(uint64_t inode, uint64_t offset, const void *bytes, size_t length)
 {
-    struct iovec rest[3] = {{(void *)bytes, length}, {NULL, 0}, {NULL, 0}};
+    struct iovec rest[3] = {{(void *)bytes, length}, {nullptr, 0}, {nullptr, 0}};
     put(RECORD_WRITE, inode, offset, rest);
 }
 
 void journal_number(enum record kind, uint64_t inode, uint64_t number)
 {
-    struct iovec rest[3] = {{NULL, 0}, {NULL, 0}, {NULL, 0}};
+    struct iovec rest[3] = {{nullptr, 0}, {nullptr, 0}, {nullptr, 0}};
     put(kind, inode, number, rest);
 }
 

@@ -47,7 +47,7 @@ static int open_at(int directory, const char *path, int flags, mode_t mode)
     int saved = errno;
     if (fd >= 0 && fstat(fd, &now) == 0 && S_ISREG(now.st_mode)) {
         if (makes)
-            journal_name(RECORD_FILE, now.st_ino, whole, NULL);
+            journal_name(RECORD_FILE, now.st_ino, whole, nullptr);
         else if (flags & O_TRUNC)
             journal_number(RECORD_LENGTH, now.st_ino, 0);
     }
@@ -106,7 +106,7 @@ INTERPOSED int mkdirat(int directory, const char *path, mode_t mode)
     journal_lock();
     int result = syscall(SYS_mkdirat, directory, path, mode);
     if (result == 0)
-        journal_name(RECORD_DIRECTORY, inode_at(whole), whole, NULL);
+        journal_name(RECORD_DIRECTORY, inode_at(whole), whole, nullptr);
     journal_unlock();
     return result;
 }
@@ -128,7 +128,7 @@ static int remove_at(int directory, const char *path, int flags)
     uint64_t inode = inode_at(whole);
     int result = syscall(SYS_unlinkat, directory, path, flags);
     if (result == 0)
-        journal_name(RECORD_REMOVE, inode, whole, NULL);
+        journal_name(RECORD_REMOVE, inode, whole, nullptr);
     journal_unlock();
     return result;
 }
@@ -159,7 +159,7 @@ INTERPOSED int linkat(int from_directory, const char *from, int to_directory, co
     journal_lock();
     int result = syscall(SYS_linkat, from_directory, from, to_directory, to, flags);
     if (result == 0)
-        journal_name(RECORD_LINK, inode_at(whole), whole, NULL);
+        journal_name(RECORD_LINK, inode_at(whole), whole, nullptr);
     journal_unlock();
     return result;
 }

@@ -14,7 +14,6 @@
 #define _GNU_SOURCE
 #endif
 #include <limits.h>
-#include <stdbool.h>
 #include <stdint.h>
 #include <sys/types.h>
 

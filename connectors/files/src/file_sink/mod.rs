@@ -61,7 +61,6 @@ use millpond_wal::durable::{
 const OWN: &str = "_millpond";
 
 /// Failpoints where tests stop or kill the process (feature `failpoints`).
-#[cfg_attr(not(feature = "failpoints"), expect(dead_code, reason = "the macro drops them"))]
 mod failpoints {
     /// The output directory is locked. An interrupted commit is not finished yet.
     pub(super) const SINK_FENCED: &str = "sink-fenced";

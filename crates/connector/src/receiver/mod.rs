@@ -73,7 +73,6 @@ use crate::error::{BoxError, Error, ErrorKind, Result};
 use crate::source::{Decode, DecodeWith, Json, OnMalformed, OwnedRecord, Raw, RecordRef, Utf8};
 
 /// Failpoints where tests stop or kill the process (feature `failpoints`).
-#[cfg_attr(not(feature = "failpoints"), expect(dead_code, reason = "the macro drops them"))]
 mod failpoints {
     /// A block was submitted to the log.
     pub(super) const BLOCK_APPENDED: &str = "block-appended";
