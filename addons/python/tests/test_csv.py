@@ -103,7 +103,8 @@ def written(folder, **options):
     folder.put("go\n").run(
         lambda app: (
             app.source("in", folder.source(format=None)).flat_map(lambda _: [(-1, one) for one in NOTES]).sink("out", sink)
-        )
+        ),
+        lambda: list(folder.home.glob("out/batch-*/*")),
     )
     [part] = folder.home.glob("out/batch-*/*")
     return part.read_bytes().decode()

@@ -124,7 +124,7 @@ class Running:
             _process.interruptibly(lambda: self._native.stop(gracefully))
         finally:
             # The directory is free for another start when the watcher has seen the end.
-            wait([self._ended], 60 if self._native.has_stopped() else 1)
+            wait([self._ended], None if self._native.has_stopped() else 1)
         if self._ended.done():
             self._ended.result()
 
