@@ -214,7 +214,8 @@ mod tests {
         let crates = Path::new(env!("CARGO_MANIFEST_DIR")).parent().expect("the folder of the crates");
         // Controls that wrap a trait are there.
         let mut found = points_in(&crates.join("../testing/fault-injection/src"));
-        for entry in fs::read_dir(crates).expect("the folder of the crates") {
+        let folders = [crates.to_owned(), crates.join("../connectors")];
+        for entry in folders.iter().flat_map(|folder| fs::read_dir(folder).expect("a folder of crates")) {
             let sources = entry.expect("a crate").path().join("src");
             if sources.is_dir() {
                 found.append(&mut points_in(&sources));
@@ -237,7 +238,7 @@ mod tests {
                 }
             }
             // Split in two, so that this line does not match itself.
-            for call in [concat!("fail_", "point!("), concat!("controls::", "broken(")] {
+            for call in [concat!("failpoints::", "reach("), concat!("controls::", "broken(")] {
                 let code = code.join("\n");
                 points.extend(code.split(call).skip(1).filter_map(|after| {
                     let argument = after.split([',', ')']).next()?.trim().to_owned();

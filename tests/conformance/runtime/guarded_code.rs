@@ -56,8 +56,9 @@ fn panics_are_caught_by_the_guard_alone() {
 /// really use the guard is checked by the test above. Fields of a generic type are not checked.
 #[test]
 fn what_is_kept_of_the_program_stands_behind_the_guard() {
-    let kept: [(&str, &[Place]); 16] = [
+    let kept: [(&str, &[Place]); 17] = [
         ("engine/src/context/live_state/collection.rs", &[Place::ReadState]),
+        ("engine/src/handles/state.rs", &[Place::ReadState]),
         ("engine/src/cluster/state.rs", &[Place::ReadState]),
         ("engine/src/operators/calls", &[Place::Output]),
         ("engine/src/compute/rdd", &[Place::Task]),

@@ -227,19 +227,20 @@ fn nc8_an_older_checkpoint_needs_more_results_but_no_function() {
 
 #[test]
 fn nc9_rows_that_a_task_changes_or_removes_outside_of_memory_are_in_the_result() {
-    const KEYS: u64 = 30_000;
+    const KEYS: u64 = 20_000;
+    const BYTES: usize = 800;
     let (bench, queue) = (Bench::new(), queue_of(vec![Vec::from_iter(0..KEYS), vec![], vec![], vec![]]));
     let start = || {
         let builder = bench.builder().state_backend(StateBackend::RocksDb).memory(8 << 20).partitions(2);
         let context = builder.checkpoint_interval(minutes(60)).open(|graph| {
             // Each batch visits all keys, adds a random byte to each, and removes some.
             let grow = |_: Values<'_, ()>, bytes: Option<Vec<u8>>| {
-                let mut bytes = bytes.unwrap_or_else(|| vec![0; 200]);
+                let mut bytes = bytes.unwrap_or_else(|| vec![0; BYTES]);
                 bytes.push(RandomState::new().hash_one(()) as u8);
                 Some(bytes).filter(|bytes| bytes[bytes.len() - 1] > 20)
             };
             let states = graph.source("in", source(&queue)).map(|key| (key, ())).update_state_by_key("bytes", grow);
-            states.map_values(|bytes| bytes[200..].to_vec()).sink("out", bench.collection.sink());
+            states.map_values(|bytes| bytes[BYTES..].to_vec()).sink("out", bench.collection.sink());
             Ok(())
         });
         context.unwrap().start().unwrap()
