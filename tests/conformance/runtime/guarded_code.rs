@@ -56,7 +56,7 @@ fn panics_are_caught_by_the_guard_alone() {
 /// really use the guard is checked by the test above. Fields of a generic type are not checked.
 #[test]
 fn what_is_kept_of_the_program_stands_behind_the_guard() {
-    let kept: [(&str, &[Place]); 17] = [
+    let kept: [(&str, &[Place]); 18] = [
         ("engine/src/context/live_state/collection.rs", &[Place::ReadState]),
         ("engine/src/handles/state.rs", &[Place::ReadState]),
         ("engine/src/cluster/state.rs", &[Place::ReadState]),
@@ -74,6 +74,7 @@ fn what_is_kept_of_the_program_stands_behind_the_guard() {
         ("engine/src/context/builder.rs", &[]),
         // Called by `open`, and by the threads that open tasks of a cluster, which catch panics.
         ("engine/src/cluster/open.rs", &[]),
+        ("engine/src/handles/start.rs", &[]),
         // Called through `guard::caught` in `tokens`, where a panic counts as an error of the function.
         ("kafka/src/connection.rs", &[]),
         ("kafka/src/source", &[Place::Task]),

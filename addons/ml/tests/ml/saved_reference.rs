@@ -107,8 +107,9 @@ fn newer_versions_of_xgboost_keep_their_scores() {
 
 #[test]
 fn rows_are_given_by_name_and_category() {
-    let is_refused = |name: &str| matches!(name, "XGBoost towns" | "LightGBM ordered");
-    assert_agree(&SAVED, |name| LIBRARIES.iter().any(|library| name.starts_with(library)) && !is_refused(name));
+    assert_agree(&SAVED, |name| {
+        LIBRARIES.iter().any(|library| name.starts_with(library)) && name != "LightGBM ordered"
+    });
 }
 
 /// The file does not say to which column they belong.
@@ -121,10 +122,9 @@ fn ordered_categories_of_lightgbm_are_not_guessed() {
 /// Before 3.4, XGBoost counts characters and stores that many bytes.
 #[test]
 fn categories_that_xgboost_has_cut_off_are_not_guessed() {
-    for saved in [&SAVED["XGBoost towns"], &recorded("3.3")["XGBoost towns"]] {
-        Trees::parse(&saved.bytes()).unwrap();
-        saved.difference().unwrap_err();
-    }
+    let saved = &recorded("3.3")["XGBoost towns"];
+    Trees::parse(&saved.bytes()).unwrap();
+    saved.difference().unwrap_err();
 }
 
 #[test]

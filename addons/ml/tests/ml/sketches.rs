@@ -122,7 +122,10 @@ print([list(sketch.serialize_compact()) for sketch in (small, large)])"#,
 #[test]
 fn sketches_of_the_shuttle_data_pass_to_the_reference_and_back() {
     let mut ours = empty();
-    for row in &data::rows("river/datasets/shuttle.csv.gz")[1..] {
+    let (rows, file) = (&data::rows("river/datasets/shuttle.csv.gz")[1..], tempfile::NamedTempFile::new().unwrap());
+    // The reference has a Python of its own, without the packages that have the data.
+    std::fs::write(&file, serde_json::to_vec(rows).unwrap()).unwrap();
+    for row in rows {
         ours.0.add(&row[..6].join(","));
         ours.1.add(row[0].parse().unwrap());
         ours.2.add(&row[8]);
@@ -132,10 +135,10 @@ fn sketches_of_the_shuttle_data_pass_to_the_reference_and_back() {
         &["--sketches"],
         &format!(
             r#"
-import csv, json, packaged
+import json
 from datasketches import *
 own = hll_sketch(12, HLL_8), tdigest_double(200), frequent_strings_sketch(6)
-for row in csv.reader(packaged.text("river/datasets/shuttle.csv.gz").splitlines()[1:]):
+for row in json.load(open({:?})):
     own[0].update(",".join(row[:6])); own[1].update(float(row[0])); own[2].update(row[8])
 read = [type(sketch).deserialize(bytes(data)) for sketch, data in zip(own, {:?})]
 def describe(distinct, quantiles, hitters):
@@ -143,6 +146,7 @@ def describe(distinct, quantiles, hitters):
     answers = round(distinct.get_estimate()), quantiles.get_rank(50.5), [(item, low, high) for item, _, low, high in top]
     return [list(data) for data in (distinct.serialize_compact(), quantiles.serialize(), hitters.serialize())], *answers
 print(json.dumps([describe(*read), describe(*own)]))"#,
+            file.path(),
             bytes(&ours)
         ),
     );
@@ -172,8 +176,8 @@ fn wrong_sizes_and_damaged_sketches_are_errors() {
     assert!(Distinct::from_bytes(&distinct).is_err() && Quantiles::from_bytes(&quantiles).is_err());
     assert!(HeavyHitters::from_bytes(&hitters).is_err());
     let mut huge = sketch(0..9).2.to_bytes();
-    // The highest byte of the count.
-    huge[23] = 0xf0;
+    // The highest byte of the count, and the lowest of the error, without which the items must add up to it.
+    (huge[23], huge[24]) = (0xf0, 1);
     assert!(HeavyHitters::from_bytes(&huge).unwrap_err().to_string().contains("more than 2^48 items"));
     assert!(serde_json::from_str::<Quantiles>(r#"{"bytes":[1],"pending":[],"pending_bytes":0}"#).is_err());
     assert_eq!(
