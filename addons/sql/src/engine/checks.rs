@@ -87,6 +87,7 @@ fn parse(
     if has_twins {
         syntax::tell_casts_apart(parsed);
     }
+    syntax::hand_over_signs(parsed);
     Ok((statement, written))
 }
 

@@ -31,6 +31,22 @@ static OF_TEXTS: LazyLock<HashSet<String>> = LazyLock::new(|| {
     names.chain(["string_agg", "string_to_array"]).map(String::from).collect()
 });
 
+/// An operator that no query can spell.
+const NEGATED: &str = "negated by Millpond";
+
+/// DataFusion's planner refuses a minus sign before an unsigned number, and lets others plan only operators with two operands.
+pub(super) fn hand_over_signs(statement: &mut ast::Statement) {
+    let _ = ast::visit_expressions_mut(statement, |expression| {
+        if let ast::Expr::UnaryOp { op: ast::UnaryOperator::Minus, expr } = expression
+            && !matches!(**expr, ast::Expr::Value(_) | ast::Expr::Interval(_))
+        {
+            let (op, right) = (BinaryOperator::Custom(NEGATED.into()), ast::Expr::value(ast::Value::Null));
+            *expression = ast::Expr::BinaryOp { left: Box::new(take(expr)), op, right: Box::new(right) };
+        }
+        ControlFlow::<()>::Continue(())
+    });
+}
+
 /// Marks where a query takes a value as text, and keeps the digits of constants that are too long for a float.
 pub(super) fn prepare(statement: &mut ast::Statement) {
     let _ = ast::visit_expressions_mut(statement, |expression| {
@@ -178,7 +194,10 @@ impl ExprPlanner for Planner {
         let repeats = |step: &DataType, count: &DataType| {
             *step == DataType::Interval(IntervalUnit::MonthDayNano) && count.is_integer()
         };
-        let operator = match raw.op {
+        let operator = match &raw.op {
+            BinaryOperator::Custom(name) if name == NEGATED => {
+                return Ok(PlannerResult::Planned(Expr::Negative(Box::new(raw.left))));
+            }
             BinaryOperator::Multiply => Multiply,
             BinaryOperator::Plus => Plus,
             BinaryOperator::Minus => Minus,
