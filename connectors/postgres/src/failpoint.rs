@@ -1,7 +1,5 @@
 //! The failpoints of this crate. Inert without the feature `failpoints`, and until a test arms them.
 
-#![cfg_attr(not(feature = "failpoints"), expect(dead_code, reason = "the points are compiled out"))]
-
 /// A transaction has begun. The server has nothing of the batch yet.
 pub(crate) const TRANSACTION_BEGUN: &str = "transaction-begun";
 /// The server has all rows of the batch. The cursor is not in the transaction yet.
