@@ -232,7 +232,7 @@ fn nc9_rows_that_a_task_changes_or_removes_outside_of_memory_are_in_the_result()
     let (bench, queue) = (Bench::new(), queue_of(vec![Vec::from_iter(0..KEYS), vec![], vec![], vec![]]));
     let start = || {
         let builder = bench.builder().state_backend(StateBackend::RocksDb).memory(8 << 20).partitions(2);
-        let context = builder.checkpoint_interval(minutes(60)).open(|graph| {
+        let context = builder.checkpoint_interval(minutes(60)).recovery_attempts(0).open(|graph| {
             // Each batch visits all keys, adds a random byte to each, and removes some.
             let grow = |_: Values<'_, ()>, bytes: Option<Vec<u8>>| {
                 let mut bytes = bytes.unwrap_or_else(|| vec![0; BYTES]);
@@ -240,15 +240,19 @@ fn nc9_rows_that_a_task_changes_or_removes_outside_of_memory_are_in_the_result()
                 Some(bytes).filter(|bytes| bytes[bytes.len() - 1] > 20)
             };
             let states = graph.source("in", source(&queue)).map(|key| (key, ())).update_state_by_key("bytes", grow);
-            states.map_values(|bytes| bytes[BYTES..].to_vec()).sink("out", bench.collection.sink());
+            let added = states.map_values(|bytes| bytes[BYTES..].to_vec());
+            added.clone().sink("out", bench.collection.sink());
+            added.map(|(key, _)| key).sink("second", bench.collection.sink());
             Ok(())
         });
         context.unwrap().start().unwrap()
     };
+    // A batch this large gets a checkpoint as soon as all sinks have it, which would make its result needless.
     for _ in 0..4 {
         let running = start();
-        bench.tick(&running);
-        running.stop().unwrap();
+        bench.collection.fail_next_commit("second");
+        bench.clock.advance(seconds(1));
+        running.await_termination_for(LIMIT).expect_err("it stops");
     }
     let states = Vec::from_iter(bench.outputs::<(u64, Vec<u8>)>("out", 4).into_iter().map(BTreeMap::from_iter));
     for pair in states.windows(2) {
