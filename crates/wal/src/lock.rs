@@ -9,7 +9,7 @@
 use std::fs::{File, OpenOptions};
 use std::io::{self, Read, Write};
 use std::path::{Path, PathBuf};
-use std::time::{SystemTime, UNIX_EPOCH};
+use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use crate::durable::create_private;
 use crate::error::{Error, ErrorKind, Result};
@@ -17,6 +17,8 @@ use crate::flock::LockedFile;
 
 /// Name of the lock file.
 const NAME: &str = "LOCK";
+/// Pause between two attempts to get a lock.
+const STEP: Duration = Duration::from_millis(20);
 
 /// Locks a directory until it is dropped or the process dies.
 ///
@@ -71,6 +73,26 @@ impl DirectoryLock {
         Ok(Self { file, _directory: itself, path })
     }
 
+    /// Like [`acquire`](Self::acquire), but waits up to `limit` for another process to release the directory.
+    ///
+    /// # Errors
+    /// Those of `acquire`.
+    pub fn acquire_within(directory: &Path, limit: Duration) -> Result<Self> {
+        let mut left = limit;
+        loop {
+            match DirectoryLock::acquire(directory) {
+                Err(error) if error.kind() == ErrorKind::InUse && !left.is_zero() && !is_held_here(directory) => {
+                    if left == limit {
+                        tracing::warn!(%error, "the start waits up to {limit:?} for that process to end");
+                    }
+                    std::thread::sleep(STEP);
+                    left = left.saturating_sub(STEP);
+                }
+                outcome => return outcome,
+            }
+        }
+    }
+
     /// Returns the path of the lock file.
     pub fn path(&self) -> &Path {
         &self.path
@@ -85,6 +107,11 @@ impl Drop for DirectoryLock {
             let _ = self.file.set_len(0);
         }
     }
+}
+
+/// A second context of this process is a mistake of the program, so nobody waits for it.
+fn is_held_here(directory: &Path) -> bool {
+    holder(&directory.join(NAME)).starts_with(&format!("process {} since", std::process::id()))
 }
 
 /// Describes the holder of the lock, from the file's content.

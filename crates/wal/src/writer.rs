@@ -111,7 +111,7 @@ impl Writer {
             self.begin_segment()?;
         } else if self.current.as_ref().is_some_and(|current| current.begun.elapsed() >= self.options.segment_age)
             // On a full disk, the old segment goes on.
-            && let Err(failure @ WriteFailure::InDoubt(_)) = self.begin_segment()
+            && let Err(failure @ WriteFailure::InDoubt(_)) = self.end_old_segment()
         {
             return Err(failure);
         }
@@ -131,6 +131,15 @@ impl Writer {
         self.next_sequence += frames.len() as u64;
         self.shelf.grow(current.end, current.allocated);
         Ok(position)
+    }
+
+    /// A log that is this quiet needs no spare files, and they would keep the records of released segments for ever.
+    fn end_old_segment(&mut self) -> Result<(), WriteFailure> {
+        while let Some(released) = self.shelf.take_recycled() {
+            // The next opening finds a file that is left.
+            let _ = self.fs.remove(&directory::path(&self.directory, released, Role::Recycled));
+        }
+        self.begin_segment()
     }
 
     /// Creates the next segment. It has a temporary name until its header is durable, so that no crash leaves a segment

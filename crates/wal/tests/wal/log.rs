@@ -288,3 +288,28 @@ fn an_old_segment_takes_no_further_frames() {
         assert_eq!(log.segments().len(), segments);
     }
 }
+
+#[test]
+fn released_records_leave_the_disk_once_the_log_is_quiet() {
+    let place = tempfile::tempdir().unwrap();
+    let open = |segment_age| {
+        let options = LogOptions { segment_age, ..small() };
+        open_on(Arc::new(DiskFileSystem), place.path(), options).unwrap().0
+    };
+    let has_name = || {
+        let mut files =
+            std::fs::read_dir(place.path()).unwrap().map(|file| std::fs::read(file.unwrap().path()).unwrap());
+        files.any(|bytes| bytes.windows(7).any(|part| part == b"annabel"))
+    };
+    let busy = open(WAIT);
+    while busy.segments().len() < 4 {
+        busy.append(1, &b"annabel".repeat(100)).unwrap();
+    }
+    drop(busy);
+    let quiet = open(Duration::ZERO);
+    quiet.append(1, b"heartbeat").unwrap();
+    quiet.release(quiet.end()).unwrap();
+    assert!(has_name(), "spare files have the records");
+    quiet.append(1, b"heartbeat").unwrap();
+    assert!(!has_name());
+}
