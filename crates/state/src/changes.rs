@@ -60,6 +60,15 @@ fn take_number(bytes: &mut &[u8]) -> Option<usize> {
     Some(digits.iter().rev().fold(0, |number, digit| number << 7 | usize::from(digit & 0x7f)))
 }
 
+#[inline]
+pub(crate) fn push_row(rows: &mut Vec<u8>, shard: u16, key: &[u8], stored: &[u8]) {
+    push_number(rows, SHARD_BYTES + key.len());
+    push_number(rows, stored.len());
+    rows.extend_from_slice(&shard.to_be_bytes());
+    rows.extend_from_slice(key);
+    rows.extend_from_slice(stored);
+}
+
 /// Returns the next full key with its stored value, which is empty for a removal.
 pub(crate) fn take_row<'b>(bytes: &mut &'b [u8]) -> Option<(&'b [u8], &'b [u8])> {
     let (key, value) = (take_number(bytes)?, take_number(bytes)?);
@@ -73,11 +82,7 @@ impl Staged {
 
     #[inline]
     pub(crate) fn push(&mut self, shard: u16, key: &[u8], stored: &[u8]) {
-        push_number(&mut self.rows, SHARD_BYTES + key.len());
-        push_number(&mut self.rows, stored.len());
-        self.rows.extend_from_slice(&shard.to_be_bytes());
-        self.rows.extend_from_slice(key);
-        self.rows.extend_from_slice(stored);
+        push_row(&mut self.rows, shard, key, stored);
     }
 
     #[inline]
@@ -134,6 +139,7 @@ impl Core {
 
     /// Adds a changed row that does not stay in memory.
     pub(crate) fn stage(&mut self, shard: u16, key: &[u8], stored: &[u8]) -> Result<()> {
+        self.operator.shared.give_up_undo();
         if self.are_rows_wanted() {
             self.staged.push(shard, key, stored);
         }

@@ -115,6 +115,7 @@ impl Core {
     /// looked up.
     pub(crate) fn note_spill(&mut self) {
         let shared = &self.operator.shared;
+        shared.give_up_undo();
         self.spilled_until = shared.frozen.load(Ordering::Acquire) + 1;
         shared.spilled.fetch_max(self.spilled_until, Ordering::AcqRel);
     }

@@ -11,7 +11,7 @@
 //!    each operator.
 //! 2. Run a batch, with at most one successful task per operator and partition. A task locks its
 //!    [`Operator::partition`], looks up keys, changes values, and commits or rolls back. Failed tasks leave no changes
-//!    and can run again.
+//!    and can run again. [`StateStore::undo`] takes back those that have succeeded.
 //! 3. After the batch, with no task open, call [`StateStore::freeze`] to capture everything that has changed since the
 //!    last freeze. The next batch can then run in memory immediately.
 //! 4. When the batch has committed, call [`StateStore::write_behind`] to write the frozen changes to the database. Any
@@ -111,6 +111,7 @@ mod statistics;
 mod store;
 mod table;
 mod task;
+mod undo;
 mod versions;
 mod view;
 mod visit;

@@ -8,6 +8,7 @@ use crate::memory::Meter;
 use crate::options::StoreOptions;
 use crate::place::ValueType;
 use crate::rows::StoredForm;
+use crate::undo::UndoLog;
 use std::path::PathBuf;
 use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU64, Ordering};
 use std::sync::{Mutex, OnceLock};
@@ -49,6 +50,9 @@ pub(crate) struct Shared {
     pub(crate) logging: Mutex<Logging>,
     /// Whether `logging` has a log. Each row asks.
     pub(crate) logs_changes: AtomicBool,
+    pub(crate) undo: Mutex<UndoLog>,
+    /// Whether `undo` has all that the running batch has replaced.
+    pub(crate) can_undo: AtomicBool,
     poison: OnceLock<String>,
 }
 
@@ -84,6 +88,8 @@ impl Shared {
             tasks: AtomicU64::new(0),
             logging: Mutex::default(),
             logs_changes: AtomicBool::new(false),
+            undo: Mutex::default(),
+            can_undo: AtomicBool::new(false),
             poison: OnceLock::new(),
         }
     }

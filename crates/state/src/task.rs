@@ -8,7 +8,7 @@ use std::sync::atomic::Ordering;
 
 use parking_lot::Mutex;
 
-use crate::changes::Staged;
+use crate::changes::{Staged, push_row};
 use crate::error::{Error, Result};
 use crate::evicted::Evicted;
 use crate::hash;
@@ -262,6 +262,7 @@ impl Core {
         let passed = self.pass_on_staged();
         self.operator.shared.guard(passed)?;
         let (mut changed, mut added, is_wanted) = (0, 0, self.are_rows_wanted());
+        let mut replaced = self.operator.shared.notes_undo().then(Vec::new);
         if !self.changes.is_empty() {
             self.usual = (self.uses.len(), self.changes.len());
             self.staged.reserve(if is_wanted { self.changes.len() + 24 * self.uses.len() } else { 0 });
@@ -279,6 +280,9 @@ impl Core {
             (changed, added) = (changed + 1, added + i64::from(old.is_empty()) - i64::from(new.is_empty()));
             if is_wanted {
                 self.staged.push(entry.shard, key, new);
+            }
+            if let Some(replaced) = &mut replaced {
+                push_row(replaced, entry.shard, key, old);
             }
             if !self.operator.flat {
                 self.notable.note(Measure::Bytes, key, new.len() as u64);
@@ -298,6 +302,7 @@ impl Core {
             }
         }
         self.pass_on_staged()?;
+        replaced.into_iter().filter(|_| changed > 0).for_each(|rows| self.note_replaced(rows));
         self.task_spills.append(&mut self.released.files);
         self.remembered.take_if(|_| changed > 0 || !self.task_spills.is_empty());
         self.operator.shared.count_keys(changed, self.task_reads, self.fresh.len().saturating_sub(self.task_reads));
