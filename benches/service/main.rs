@@ -23,8 +23,13 @@ const LIMIT: Duration = Duration::from_secs(600);
 /// Prints lines of JSON.
 #[derive(Parser)]
 enum Workload {
-    /// Requests that add to a balance and return it, with batches of 1 ms.
-    Requests { clients: Vec<u64> },
+    /// Requests that add to a balance and return it, with the default interval.
+    Requests {
+        clients: Vec<u64>,
+        /// A client sends a request that fails after this many good ones.
+        #[arg(long, default_value_t = usize::MAX)]
+        bad_every: usize,
+    },
     /// A pipeline without input, after its first checkpoint.
     Idle {
         batch_ms: u64,
@@ -46,7 +51,9 @@ struct Card {
 
 fn main() -> Result<(), Failure> {
     match Workload::parse() {
-        Workload::Requests { clients } => clients.into_iter().try_for_each(requests::run),
+        Workload::Requests { clients, bad_every } => {
+            clients.into_iter().try_for_each(|clients| requests::run(clients, bad_every))
+        }
         Workload::Idle { batch_ms, seconds, postgres } => idle(batch_ms, seconds, postgres),
         Workload::Start { keys } => keys.into_iter().try_for_each(|keys| {
             start(keys, |number| format!("key-{number}"))?;

@@ -10,14 +10,18 @@ use crate::{Failure, LIMIT, builder, place};
 
 const TIME: Duration = Duration::from_secs(4);
 
-pub(crate) fn run(clients: u64) -> Result<(), Failure> {
+/// Each client sends a request that fails after `bad_every` good ones.
+pub(crate) fn run(clients: u64, bad_every: usize) -> Result<(), Failure> {
     let (place, (asker, source)) = (place()?, requests::<(u64, u64), u64>(minutes(60)));
-    let context = builder(place.path(), 1).open(|graph| {
+    let context = builder(place.path(), 1000).open(|graph| {
         let payments = graph.source("payments", source).map(|(id, (account, cents))| (account, (id, cents)));
-        let balances = payments.map_with_state("balances", |_, _, payment, balance: &mut State<'_, u64>| {
-            let (id, cents) = payment?;
+        let balances = payments.try_map_with_state("balances", |_, _, payment, balance: &mut State<'_, u64>| {
+            let (id, cents) = payment.ok_or("no payment")?;
+            if cents == 0 {
+                return Err("nothing to pay".into());
+            }
             balance.update(balance.get().unwrap_or(&0) + cents);
-            Some((id, *balance.get()?))
+            Ok(balance.get().map(|balance| (id, *balance)))
         });
         balances.answer("payments", &asker);
         Ok(())
@@ -26,6 +30,10 @@ pub(crate) fn run(clients: u64) -> Result<(), Failure> {
     let client = async |account: u64| {
         let mut waits = Vec::new();
         while began.elapsed() < TIME {
+            if (waits.len() + 1 + account as usize).is_multiple_of(bad_every) {
+                let refused = asker.ask(&format!("{account}-{}-bad", waits.len()), (account, 0), LIMIT).await;
+                assert!(refused.is_err());
+            }
             let asked = Instant::now();
             let balance = asker.ask(&format!("{account}-{}", waits.len()), (account, 1), LIMIT).await?;
             waits.push(asked.elapsed().as_micros());

@@ -2,6 +2,7 @@
 
 use millpond::event::EventStream;
 use millpond::rdd::Value;
+use millpond::source::Asker;
 use millpond::{DStream, Datum, Result};
 use pyo3::prelude::*;
 use serde::{Deserialize, Serialize};
@@ -57,6 +58,11 @@ pub(crate) fn add_for<'g, S: Stored, T: Send + 'static>(
 pub(crate) fn add_to_table<'g>(table: Table<'g>, node: &Arguments<'_>) -> Result<Table<'g>> {
     let steps = Migration::all_of(node, Datum::ARGUMENT)?.into_iter();
     Ok(steps.fold(table, |table, step| table.schema(step.version, move |old: Datum| step.apply(&old))))
+}
+
+pub(crate) fn add_to_asker(asker: Asker<Datum, Datum>, source: &Arguments<'_>) -> Result<Asker<Datum, Datum>> {
+    let steps = Migration::all_of(source, Datum::ARGUMENT)?.into_iter();
+    Ok(steps.fold(asker, |asker, step| asker.schema(step.version, move |old: Datum| step.apply(&old))))
 }
 
 /// What an operator stores for Python. The engine chooses a migration by its type.

@@ -142,7 +142,7 @@ pub(crate) fn call_after_commit<'g, K: KeyType>(pairs: Pairs<'g, K>, node: &Argu
     let outcomes =
         pairs.call_after_commit(&node.text("name")?, calls(node)?, move |one| call(function.clone(), fields(one)));
     Ok(node
-        .set_flag(outcomes, "hidden", |outcomes| outcomes.hidden())?
+        .set_flag(crate::migrations::add(outcomes, node)?, "hidden", |outcomes| outcomes.hidden())?
         .map(move |(call, result)| with_result(fields(call), result)))
 }
 

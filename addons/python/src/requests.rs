@@ -23,6 +23,7 @@ pub(crate) struct Requests(DroppedDetached<Mutex<Connection>>);
 /// Returns the pairs of id and request.
 pub(crate) fn add<'g>(graph: &Graph<'g>, name: &str, arguments: &Arguments<'_>) -> Result<Records<'g>> {
     let (asker, source) = source::requests(arguments.duration("id_retention")?);
+    let asker = crate::migrations::add_to_asker(asker, arguments)?;
     let requests = arguments.get::<Bound<'_, Requests>>("channel")?;
     let pairs = match arguments.part("through")? {
         None => {

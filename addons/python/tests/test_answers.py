@@ -1,6 +1,7 @@
 """Requests and their answers."""
 
 import asyncio
+import contextlib
 import re
 import signal
 from concurrent.futures import ThreadPoolExecutor
@@ -56,8 +57,8 @@ def test_a_request_that_is_filtered_out_or_skipped_raises_and_none_is_an_answer(
     app.source("in", requests).filter(lambda pair: pair[1] < 100).map_values(lambda number: 1 // number or None).answer(requests)
     app.dead_letters().sink("dead", mp.FileSink(tmp_path / "dead", format="json"))
     with app.start():
-        for id, number in [("large", 100), ("poison", 0), ("large", 1), ("poison", 1)]:
-            with pytest.raises(mp.TaskFailed, match="has no answer"):
+        for id, number, why in [("large", 100, "has no answer"), ("poison", 0, "ZeroDivisionError")] * 2:
+            with pytest.raises(mp.TaskFailed, match=why):
                 requests.ask_blocking(number, id=id)
         assert requests.ask_blocking(2, id="good") is None
     assert len(lines_in(tmp_path / "dead")) == 1
@@ -82,13 +83,77 @@ def test_a_request_counts_once_after_a_timeout_and_a_cancellation(app, requests)
         assert [requests.ask_blocking(3, id=id) for id in "ab"] == [6, 12]
 
 
-def test_a_failure_ends_the_wait(app, requests):
-    app.source("in", requests).map_values(lambda number: 1 // number).answer(requests)
-    running = app.start()
-    with pytest.raises(mp.StoppedError, match="ZeroDivisionError"):
-        requests.ask_blocking(0, id="a")
-    with pytest.raises(mp.TaskFailed):
-        running.await_termination(60)
+def test_a_request_that_fails_changes_nothing_and_costs_the_others_no_recovery(app, requests):
+    async def ask_all():
+        amounts = ["25" if id % 10 == 3 else 1 for id in range(100)]
+        asked = (requests.ask(amount, id=str(id)) for id, amount in enumerate(amounts))
+        return await asyncio.gather(*asked, return_exceptions=True)
+
+    totals(app.source("in", requests)).answer(requests)
+    for _ in range(2):
+        with app.start() as running:
+            answers = asyncio.run(ask_all())
+            assert all(isinstance(error, mp.TaskFailed) and "TypeError" in str(error) for error in answers[3::10])
+            assert sorted(answer for answer in answers if isinstance(answer, int)) == [*range(1, 91)]
+            assert running.progress().recoveries == 0
+
+
+def test_an_id_that_returns_with_another_request_raises(app, requests):
+    app.source("in", requests).map_values(lambda bill: bill["cents"] // len(bill["people"])).answer(requests)
+    with app.start():
+        assert requests.ask_blocking({"cents": 900, "people": {"ada", "bob", "eve"}}, id="a") == 300
+        assert requests.ask_blocking({"people": {"eve", "bob", "ada"}, "cents": 900}, id="a") == 300
+        with pytest.raises(mp.ConfigurationError, match="belongs to another request"):
+            requests.ask_blocking({"cents": 50, "people": {"ada", "bob"}}, id="a")
+
+
+def test_stored_answers_are_migrated(tmp_path):
+    def ask(requests, reply):
+        app = mp.StreamingContext("app", directory=tmp_path / "pond")
+        totals(app.source("in", requests)).map_values(reply).answer(requests)
+        with app.start():
+            return requests.ask_blocking(5, id="same")
+
+    assert ask(mp.Requests(id_retention=3600), int) == 5
+    migrated = mp.Requests(id_retention=3600).schema(2, lambda total: {"total": total})
+    assert ask(migrated, lambda total: {"total": total}) == {"total": 5}
+
+
+def test_a_process_that_was_replaced_serves_no_old_balance(tmp_path):
+    def start(disk):
+        app = mp.StreamingContext("bank", directory=tmp_path / disk, store=(tmp_path / "store").as_uri())
+        totals(app.source("in", requests := mp.Requests(id_retention=3600))).served().answer(requests)
+        return app.start(), requests
+
+    old, requests = start("a")
+    assert requests.ask_blocking(100, id="first") == old.state("total").get("all") == 100
+    new, requests = start("b")
+    assert requests.ask_blocking(50, id="second") == new.state("total").get("all") == 150
+    with pytest.raises(mp.Error, match="taken over"):
+        old.state("total").get("all")
+    new.stop_gracefully()
+    with contextlib.suppress(mp.Error):
+        old.stop()
+
+
+WORKER = """
+import logging, sys, time, millpond as mp
+logging.basicConfig()
+app, visits = mp.StreamingContext("visits", directory="pond", graceful_stop_timeout=60), mp.Channel()
+app.source("visits", visits).running_count("counts")
+with app.start():
+    print("is ready", flush=True)
+    time.sleep(float(sys.argv[1]))
+"""
+
+
+def test_a_start_waits_for_the_worker_that_it_replaces(start):
+    old = start(WORKER, "600")
+    old.says("is ready")
+    new = start(WORKER, "0")
+    new.says("waits up to")
+    old.end(signal.SIGKILL)
+    assert new.wait() == 0, new.said()
 
 
 def test_answers_from_elsewhere_are_refused(app, requests):
@@ -103,7 +168,9 @@ def test_answers_from_elsewhere_are_refused(app, requests):
 def test_the_test_kit_shows_the_answers_as_output(pond, requests):
     test = pond(lambda app: totals(app.source("in", requests)).answer(requests))
     test.feed("in", [("a", 1)]).tick().crash().feed("in", [("b", 2)]).tick()
-    assert test.output("in.answers") == [("a", 1), ("b", 3)]
+    test.advance(30 * 86400).feed("in", [("c", 1)]).tick()
+    assert test.output("in.answers") == [("a", 1), ("b", 3), ("c", 4)]
+    assert test.running().progress().committed_ms == (30 * 86400 + 3) * 1000
 
 
 TICKETS = """

@@ -539,20 +539,19 @@ def test_pushes_that_open_calls_hold_back_have_a_lag():
             released.set()
 
 
-def test_without_a_sink_the_failing_request_is_listed():
+def test_without_a_sink_the_failing_push_is_listed():
     def run(*texts):
         app = mp.StreamingContext("life", directory="pond", batch_interval=0.05, checkpoint_interval=3600, partitions=1)
-        requests = mp.Requests(id_retention=3600)
-        app.source("in", requests).map_values(int).answer(requests)
+        app.source("in", channel := mp.Channel()).map(int).running_count("counts").served()
         with pytest.raises(mp.Error, match="invalid literal"), app.start() as running:
             for text in texts:
-                requests.ask_blocking(text, id=text)
+                channel.push_blocking(text)
             running.await_termination(LIMIT_SECONDS)
 
     run("1", "many")
     command("records", "pond")
     run()
-    assert "many" in json.loads(command("records", "pond"))["value"]
+    assert any("many" in json.loads(line)["value"] for line in command("records", "pond").splitlines())
 
 
 def test_a_new_disk_of_an_application_with_a_store_takes_an_order(tmp_path):

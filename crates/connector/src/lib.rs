@@ -65,5 +65,5 @@ pub use time::{BatchTime, milliseconds, minutes, seconds};
 
 /// What add-ons and language bindings need, and programs do not. It may change in any release.
 pub mod extend {
-    pub use crate::receiver::ReceiverSourceHints;
+    pub use crate::receiver::{ReceiverSourceHints, request_channel, request_digest};
 }

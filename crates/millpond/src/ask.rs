@@ -8,9 +8,12 @@ use std::time::Duration;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
-use crate::source::{ChannelSource, Push, Pusher, channel};
+use crate::rdd::Value;
+use crate::source::{ChannelSource, Push, Pusher};
 use crate::stream::Replies;
 use crate::{Pending, Result};
+use millpond_connector::extend::{request_channel, request_digest};
+use millpond_connector::source::RequestDigest;
 use millpond_engine::extend::RepliesByHand;
 
 /// Creates an [`Asker`], and the source of its requests. Each record is an id and a request. A stream of ids and answers ends with
@@ -22,7 +25,7 @@ use millpond_engine::extend::RepliesByHand;
 ///
 /// let (asker, source) = millpond::source::requests::<(String, u64), bool>(minutes(60));
 /// let builder = StreamingContext::builder("cards").directory(place.path().join("pond"));
-/// let context = builder.batch_interval(milliseconds(1)).open(|graph| {
+/// let context = builder.open(|graph| {
 ///     graph
 ///         .source("payments", source)
 ///         .map(|(id, (card, cents))| (card, (id, cents)))
@@ -47,30 +50,49 @@ pub fn requests<Q, A>(retention: Duration) -> (Asker<Q, A>, ChannelSource<(Strin
 where
     Q: Serialize + DeserializeOwned + Send + 'static,
 {
-    let (pusher, source) = channel();
-    (Asker { pusher, replies: Replies::default() }, source.id_retention(retention))
+    let (pusher, source) = request_channel(retention);
+    (Asker { pusher, digest: request_digest, replies: Replies::default() }, source)
 }
 
 /// Sends requests of the type `Q` into a pipeline, and gets its answers. It can be cloned, and used with any async runtime.
 pub struct Asker<Q, A> {
     pusher: Pusher<(String, Q)>,
+    digest: fn(&Q) -> Option<RequestDigest>,
     replies: Replies<A>,
 }
 
 impl<Q, A: Send + 'static> Asker<Q, A> {
     /// Pushes a request, and returns its answer once that is committed. Within the retention, only the first request with an id
-    /// counts, and all others get its answer, also after a crash. An id has 1 to 255 bytes.
+    /// counts, and its repetitions get its answer, also after a crash. An id has 1 to 255 bytes.
     ///
     /// # Errors
-    /// [`Program`](crate::ErrorKind::Program) if the pipeline has filtered the request out or skipped it.
+    /// [`Program`](crate::ErrorKind::Program) if the request has failed, or was filtered out.
+    /// [`Configuration`](crate::ErrorKind::Configuration) if the id belongs to another request.
     /// [`Retry`](crate::ErrorKind::Retry) after the timeout, and [`Stopped`](crate::ErrorKind::Stopped) if the context ends first;
     /// the request may count then, so ask again with the same id. Also the errors of [`Pusher::push_with_id`].
     pub fn ask(&self, id: &str, request: Q, timeout: Duration) -> Ask<Q, A> {
+        let digest = (self.digest)(&request);
         let push = self.pusher.push_with_id(id, (id.to_owned(), request));
-        match self.replies.fetch(id, timeout) {
+        match self.replies.fetch(id, digest, timeout) {
             Some((answer, pushed)) => Ask { push: Some(push), answer, pushed: Some(pushed) },
-            None => Ask { push: Some(push.quietly()), answer: self.replies.expect(id, timeout), pushed: None },
+            None => Ask { push: Some(push.quietly()), answer: self.replies.expect(id, digest, timeout), pushed: None },
         }
+    }
+
+    /// Like [`DStream::schema`](crate::DStream::schema), for the stored answers. Call it before the context is opened.
+    ///
+    /// ```
+    /// let (asker, source) = millpond::source::requests::<u64, (bool, Option<u64>)>(millpond::minutes(60));
+    /// let asker = asker.schema(2, |may_pay: bool| (may_pay, None::<u64>));
+    /// ```
+    #[must_use]
+    pub fn schema<Old: Value, New: Value>(
+        self,
+        version: u32,
+        migrate: impl Fn(Old) -> New + Send + Sync + Clone + 'static,
+    ) -> Self {
+        self.replies.add_migration(version, migrate);
+        self
     }
 }
 
@@ -117,7 +139,7 @@ impl<Q, A> AsRef<Replies<A>> for Asker<Q, A> {
 
 impl<Q, A> Clone for Asker<Q, A> {
     fn clone(&self) -> Self {
-        Asker { pusher: self.pusher.clone(), replies: self.replies.clone() }
+        Asker { pusher: self.pusher.clone(), digest: self.digest, replies: self.replies.clone() }
     }
 }
 

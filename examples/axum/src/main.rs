@@ -83,6 +83,7 @@ fn failure(error: millpond::Error) -> Refusal {
     match error.kind() {
         // The payment is among the dead letters, and a repetition would get the same error.
         ErrorKind::Program => (StatusCode::INTERNAL_SERVER_ERROR, "this request cannot be processed"),
+        ErrorKind::Configuration => (StatusCode::UNPROCESSABLE_ENTITY, "this Idempotency-Key belongs to another payment"),
         _ => (StatusCode::SERVICE_UNAVAILABLE, "try again"),
     }
 }

@@ -12,15 +12,18 @@ use super::real_time::{App, start};
 use super::{assert_has, calls, runtime};
 use crate::support::{LIMIT, until};
 
-type Asked<'g> = DStream<'g, (String, u64)>;
+pub(super) type Asked<'g> = DStream<'g, (String, u64)>;
 
-fn serve(app: &App, pipeline: impl for<'g> FnOnce(Asked<'g>) -> Asked<'g>) -> Result<(Running, Asker<u64, u64>)> {
+pub(super) fn serve(
+    app: &App,
+    pipeline: impl for<'g> FnOnce(Asked<'g>) -> Asked<'g>,
+) -> Result<(Running, Asker<u64, u64>)> {
     let (asker, source) = requests(minutes(60));
     Ok((start(app.builder(), |graph| pipeline(graph.source("in", source)).answer("in", &asker))?, asker))
 }
 
 /// Answers with the sum of all requests so far, and panics at 0.
-fn totals(asked: Asked<'_>) -> Asked<'_> {
+pub(super) fn totals(asked: Asked<'_>) -> Asked<'_> {
     asked.map(|request| (0_u8, request)).map_with_state("total", |_, _, request, total: &mut State<'_, u64>| {
         let (id, amount) = request?;
         assert!(amount > 0, "nothing to add");
@@ -29,7 +32,7 @@ fn totals(asked: Asked<'_>) -> Asked<'_> {
     })
 }
 
-fn ask(asker: &Asker<u64, u64>, id: &str, amount: u64) -> Result<u64, ErrorKind> {
+pub(super) fn ask(asker: &Asker<u64, u64>, id: &str, amount: u64) -> Result<u64, ErrorKind> {
     asker.ask(id, amount, LIMIT).wait().map_err(|error| error.kind())
 }
 
@@ -42,7 +45,8 @@ fn an_id_has_one_answer_in_all_threads_and_lives() {
         std::thread::scope(|scope| {
             answers.extend([(); 8].map(|()| scope.spawn(client)).into_iter().flat_map(|one| one.join().unwrap()));
         });
-        assert_eq!(runtime().block_on(asker.ask("1", 99, LIMIT)).unwrap(), 1);
+        assert_eq!(runtime().block_on(asker.ask("1", 1, LIMIT)).unwrap(), 1);
+        assert_eq!(ask(&asker, "1", 99), Err(ErrorKind::Configuration));
         stop(&running).unwrap();
         assert_eq!(ask(&asker, "1", 1), Err(ErrorKind::Stopped));
     }
@@ -79,7 +83,7 @@ fn a_request_that_is_filtered_out_or_skipped_gets_an_error_each_time() {
             totals(asked.filter(|(_, amount)| *amount < 100))
         });
         let (running, asker) = served.unwrap();
-        for (id, amount) in [("large", 100), ("poison", 0), ("large", 1), ("poison", 1)] {
+        for (id, amount) in [("large", 100), ("poison", 0), ("large", 100), ("poison", 0)] {
             assert_eq!(ask(&asker, id, amount), Err(ErrorKind::Program), "{id} {amount}");
         }
         assert_eq!(ask(&asker, "good", 5), Ok(5));
@@ -112,13 +116,23 @@ fn no_answer_is_given_while_a_sink_is_down_and_a_stop_ends_the_wait() {
 }
 
 #[test]
-fn a_failure_ends_the_wait_and_the_corrected_program_answers() {
+fn a_failure_of_another_record_ends_the_wait_and_the_corrected_program_answers() {
     let app = App::new();
-    let (running, asker) = serve(&app, totals).unwrap();
-    assert_has(&asker.ask("a", 0, LIMIT).wait().unwrap_err().to_string(), &["has stopped", "nothing to add"]);
-    running.await_termination_for(LIMIT).unwrap_err();
-    let (running, asker) = serve(&app, |asked| totals(asked.map_values(|amount| amount + 1))).unwrap();
-    assert_eq!(ask(&asker, "a", 50), Ok(1));
+    let life = |more: u64| {
+        let (pusher, events) = channel::<u64>();
+        let served = serve(&app, |asked| {
+            let events = asked.graph().source("events", events).map(move |amount| amount + more);
+            app.sink(events.map(|amount| assert!(amount > 0, "no event")));
+            totals(asked)
+        });
+        (served.unwrap(), pusher)
+    };
+    let ((running, asker), pusher) = life(0);
+    pusher.push_blocking(0).unwrap();
+    assert_has(&asker.ask("a", 5, LIMIT).wait().unwrap_err().to_string(), &["has stopped", "no event"]);
+    assert_has(&running.await_termination_for(LIMIT).unwrap_err().to_string(), &["no event", "skip"]);
+    let ((running, asker), _) = life(1);
+    assert_eq!(ask(&asker, "a", 5), Ok(5));
     running.stop().unwrap();
 }
 
@@ -175,7 +189,7 @@ fn after_a_kill_a_program_with_a_first_sink_keeps_the_answers_that_were_given() 
     };
     assert_eq!(life(1, false, ("a", 5)).unwrap(), 5);
     assert_has(&life(1, false, ("poison", 0)).unwrap_err().to_string(), &["nothing to add"]);
-    assert_eq!([("a", 5), ("a", 9), ("b", 1)].map(|request| life(2, true, request).unwrap()), [5, 5, 12]);
+    assert_eq!([("a", 5), ("a", 5), ("b", 1)].map(|request| life(2, true, request).unwrap()), [5, 5, 12]);
 }
 
 #[test]
@@ -203,7 +217,12 @@ fn the_test_kit_shows_the_answers_as_output() {
         Ok(())
     });
     pond.feed("in", [json(("a", 1))]).tick().crash().feed("in", [json(("b", 2))]).tick();
-    assert_eq!(pond.output("in.answers"), [("a", 1), ("b", 3)]);
+    pond.feed("in", [("a", "1"), ("a", "7"), ("bad", "0"), ("c", "4")]).tick();
+    assert_eq!(pond.output("in.answers"), [("a", 1), ("b", 3), ("a", 1), ("c", 7)]);
+    let errors = format!("{:?}", pond.output("in.errors"));
+    assert_has(&errors, &["belongs to another request", "nothing to add"]);
+    pond.advance(minutes(2)).feed("in", [("c", "1")]).tick();
+    assert_eq!(pond.output("in.answers"), [("a", 1), ("b", 3), ("a", 1), ("c", 7), ("c", 8)]);
 }
 
 #[test]

@@ -11,6 +11,7 @@ mod outages;
 mod overload;
 mod poison;
 mod real_time;
+mod requests;
 mod starts;
 mod store;
 mod table_loads;

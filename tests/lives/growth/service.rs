@@ -416,6 +416,7 @@ fn an_id_has_one_answer_in_both_processes_and_after_the_loss_of_their_machines()
         for ((_, asker), amount) in both.iter().cycle().zip([1, 1, 2, 3]) {
             assert_eq!(asker.ask(&format!("{life}-{amount}"), amount, LIMIT).wait().unwrap(), life * amount);
         }
-        assert_eq!(block_on(both[1].1.ask("1-2", 99, LIMIT)).unwrap(), 2);
+        assert_eq!(block_on(both[1].1.ask("1-2", 2, LIMIT)).unwrap(), 2);
+        assert_refused(both[1].1.ask("1-2", 99, LIMIT).wait().map(drop), "belongs to another request");
     }
 }

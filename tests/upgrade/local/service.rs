@@ -60,7 +60,10 @@ const STORE: Scenario<'_> = Scenario {
     },
     resume: &|fixture: &Fixture| {
         let (running, asker) = start_in_store(fixture.directory());
-        assert_eq!(["a", "b", "c"].map(|id| asker.ask(id, 4, LIMIT).wait().expect("an answer")), [1, 3, 7]);
+        assert_eq!(
+            [("a", 1), ("b", 2), ("c", 4)].map(|(id, amount)| asker.ask(id, amount, LIMIT).wait().expect("an answer")),
+            [1, 3, 7]
+        );
         end(&running, Ending::Stopped);
     },
 };

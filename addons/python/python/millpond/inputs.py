@@ -1,9 +1,10 @@
 """Sources that the program feeds itself."""
 
-from collections.abc import Iterable
+from collections.abc import Callable, Iterable
 from typing import Any, cast
 
 from millpond import _batches, _loops, _millpond, _process
+from millpond._functions import checked
 from millpond._types import Duration, milliseconds, wait_ms
 from millpond.connectors import Source
 from millpond.kafka import KafkaTopic
@@ -60,13 +61,13 @@ class Channel[T](Source):
 class Requests[T, A](Source):
     """Requests that the service asks, from any thread or task. Their stream has pairs of id and request, and ends with `DStream.answer`.
 
-    For at least `id_retention`, only the first request with an id counts. All others get its answer, also after a crash.
+    For at least `id_retention`, only the first request with an id counts. Its repetitions get its answer, also after a crash.
     In a cluster they go `through` a Kafka topic, and the cluster needs `peers`.
     """
 
     def __init__(self, *, id_retention: Duration, through: KafkaTopic | None = None) -> None:
         self._native = _millpond.Requests()
-        self._arguments = {
+        self._arguments: dict[str, Any] = {
             "kind": "channel",
             "channel": self._native,
             "is_answered": True,
@@ -74,11 +75,18 @@ class Requests[T, A](Source):
             "id_retention": milliseconds(id_retention),
         }
 
+    def schema(self, version: int, migrate: Callable[[Any], Any]) -> Requests[T, A]:
+        """Like `DStream.schema`, for the stored answers."""
+        steps = dict(self._arguments.get("migrations", [])) | {version: checked(migrate, "schema")}
+        self._arguments["migrations"] = sorted(steps.items())
+        return self
+
     async def ask(self, request: T, *, id: str, timeout: Duration = 60) -> A:
         """Returns the answer once it is committed.
 
-        Raises `TaskFailed` if the pipeline has filtered the request out or skipped it, and `RetryError` after the timeout. After
-        that, a stop or a cancellation, the request may still count, so ask again with the same id.
+        Raises `TaskFailed` if the request has failed or was filtered out, `ConfigurationError` if the id belongs to another request,
+        and `RetryError` after the timeout. After that, a stop or a cancellation, the request may still count, so ask again
+        with the same id.
         """
         return cast("A", (await _loops.awaited(self._begin(request, id, timeout).poll))[0])
 

@@ -514,8 +514,11 @@ class DStream[T](Outside[T], Collecting[T]):
         """Sets the version of this operator's states, which starts at 1, and a function from a state of the version before.
 
         All states are migrated at the first start. An object whose class has changed arrives with the attributes that were stored.
-        Call this once for each version to chain migrations. It also follows a window.
+        Call this once for each version to chain migrations. It also follows a window, and `call_after_commit` for its requests.
         """
+        if self._node.input is not None and self._node.input.operator == "call_after_commit":
+            self._of(self._node.input)._schema(version, migrate)
+            return self
         if self._node.operator == "count_distinct_by_key":
             raise TypeError("count_distinct_by_key does not keep its values, so it cannot migrate them. Give it a new name")
         if self._node.operator != "window":

@@ -2,6 +2,7 @@
 
 import contextlib
 import dataclasses
+import math
 import tempfile
 from collections.abc import Callable, Iterable
 from typing import Any
@@ -22,7 +23,7 @@ _AFTER_ALL_EVENTS_MS = 4_102_444_800_000
 
 
 class Pond:
-    """Runs the pipeline that `build(app)` describes, on a clock that only `tick` moves.
+    """Runs the pipeline that `build(app)` describes, on a clock that only `tick` and `advance` move.
 
     Its sources get what the test feeds, and its sinks collect their output. Log, state and recovery are the real ones. The clock
     starts at `start_ms`: by default at 0, and with event time in the year 2100, so that no record is from the future.
@@ -125,17 +126,31 @@ class Pond:
 
     def tick(self, batches: int = 1) -> Pond:
         """Computes and commits the next batches. Raises the error of a batch that fails."""
-        interval_ms = milliseconds(self._interval) or 0
         for _ in range(batches):
-            running = self.running()
-            due_ms = running.progress().planned_ms + interval_ms
-            try:
-                self._rig.advance(interval_ms)
-                running.await_committed(due_ms)
-            except Error:
-                self.crash()
-                raise
+            self._pass(milliseconds(self._interval) or 0)
         return self
+
+    def advance(self, time: Duration) -> Pond:
+        """Lets time pass, rounded up to whole batches. What was fed comes in the first.
+
+        Those in which nothing would happen are left out, as in production, so a month of timers takes a moment.
+        """
+        interval_ms = milliseconds(self._interval) or 1
+        batches = math.ceil((milliseconds(time) or 0) / interval_ms)
+        self.tick()
+        if batches > 1:
+            self._pass((batches - 1) * interval_ms)
+        return self
+
+    def _pass(self, time_ms: int) -> None:
+        running = self.running()
+        due_ms = running.progress().planned_ms + time_ms
+        try:
+            self._rig.advance(time_ms)
+            running.await_committed(due_ms)
+        except Error:
+            self.crash()
+            raise
 
     def crash(self) -> Pond:
         """Stops without a checkpoint. The next `tick` calls `build` again and recovers. Global variables keep their values."""

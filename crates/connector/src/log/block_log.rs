@@ -265,6 +265,8 @@ pub struct BlockLog {
     unplanned: Arc<Unplanned>,
     /// Tells in which batch a block arrives, if results depend on that.
     pub arrivals: Option<Arc<dyn Arrivals>>,
+    /// Is woken when the source has learned that a [submitted](Self::submit) block is durable.
+    pub on_logged: Option<std::task::Waker>,
 }
 
 impl BlockLog {
@@ -275,7 +277,15 @@ impl BlockLog {
 
     /// Like [`new`](BlockLog::new), but shares `unplanned` with other sources.
     pub fn tracked(log: Arc<dyn BatchLog>, source: &str, budget: Arc<Budget>, unplanned: Arc<Unplanned>) -> Self {
-        BlockLog { log, source: source.into(), former_names: Vec::new(), budget, unplanned, arrivals: None }
+        BlockLog {
+            log,
+            source: source.into(),
+            former_names: Vec::new(),
+            budget,
+            unplanned,
+            arrivals: None,
+            on_logged: None,
+        }
     }
 
     /// Also accepts blocks with these source names, because the source was renamed.
@@ -319,7 +329,7 @@ impl BlockLog {
     /// ```
     pub fn submit(&self, payload: Vec<u8>, records: u64, position: Vec<u8>, done: super::Done) {
         let before = self.begin_append();
-        let unplanned = self.unplanned.clone();
+        let (unplanned, on_logged) = (self.unplanned.clone(), self.on_logged.clone());
         let done = move |outcome: Result<BlockId>| {
             if let Ok(block) = outcome {
                 unplanned.add(block);
@@ -329,6 +339,7 @@ impl BlockLog {
             if let Err(panic) = guard::caught(|| done(outcome)) {
                 tracing::error!(%panic, "a callback of the log panicked");
             }
+            on_logged.into_iter().for_each(std::task::Waker::wake);
         };
         self.log.submit(self.entry(payload, records, position), Box::new(done));
     }

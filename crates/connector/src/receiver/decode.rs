@@ -6,8 +6,8 @@ use super::payload::{Codec, Payload, origin_of};
 use super::values::Former;
 use crate::error::Result;
 use crate::source::{
-    BlockId, Chunks, Decode, FedRecord, MalformedRecord, OnMalformed, OwnedRecord, Prefetch, RecordRef, SourceOutput,
-    SourceStart,
+    BlockId, Chunks, Decode, FedRecord, MalformedRecord, OnMalformed, OwnedRecord, Prefetch, RecordId, RecordRef,
+    SourceOutput, SourceStart,
 };
 
 /// Decodes the records of a source, with one dynamic call per block instead of per record.
@@ -19,7 +19,16 @@ pub(crate) trait DecodeBlocks<T>: Send + Sync {
         Ok(())
     }
 
+    fn ids(&self, payload: &Payload<'_>, _former: &[Former<T>]) -> Result<Vec<RecordId>> {
+        Ok(payload.ids()?.into_iter().map(|(_, id)| id).collect())
+    }
+
     fn fed(&self, records: &[FedRecord], out: &mut Chunks<'_, T>) -> Result<()>;
+
+    /// Returns the id of a record that a test feeds, if it has one.
+    fn fed_id(&self, _: &FedRecord) -> Option<RecordId> {
+        None
+    }
 }
 
 /// Raw records, which any decoder accepts.
@@ -85,6 +94,14 @@ impl<T> Decoder<T> {
         let mut chunks = self.chunks(out);
         self.decode.block(payload, &self.former, &mut chunks)?;
         Ok(chunks.finish()? + payload.repeated.len() as u64)
+    }
+
+    pub(crate) fn ids(&self, payload: &Payload<'_>) -> Result<Vec<RecordId>> {
+        self.decode.ids(payload, &self.former)
+    }
+
+    pub(crate) fn fed_id(&self, record: &FedRecord) -> Option<RecordId> {
+        self.decode.fed_id(record)
     }
 
     /// Decodes the records of a relay. `repeated` is that of [`Payload::without`].

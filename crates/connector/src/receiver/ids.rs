@@ -33,7 +33,7 @@ pub(super) fn decode(mut rest: &[u8]) -> Result<Vec<(u64, RecordId)>> {
     let mut ids = Vec::new();
     while !rest.is_empty() {
         let mut bytes = Reader::new("the ids of a block", rest);
-        ids.push((bytes.u64()?, RecordId { id: bytes.text()?, received_ms: bytes.u64()? }));
+        ids.push((bytes.u64()?, RecordId { id: bytes.text()?, received_ms: bytes.u64()?, digest: None }));
         rest = bytes.rest();
     }
     Ok(ids)

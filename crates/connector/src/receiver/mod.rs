@@ -37,6 +37,7 @@ mod positions;
 mod push_all;
 mod rate;
 mod records;
+mod requests;
 mod sequences;
 mod source;
 mod state;
@@ -50,6 +51,7 @@ mod values;
 pub use channel::{ChannelSource, Push, Pusher, channel};
 pub use handle::ReceiverHandle;
 pub use push_all::PushAll;
+pub use requests::{request_channel, request_digest};
 pub use through::Through;
 
 pub(super) use self::encode::RawValues;

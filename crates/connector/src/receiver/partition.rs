@@ -54,7 +54,7 @@ impl<T: Send> SourcePartition<T> for BlocksPartition<T> {
     fn ids(&self) -> Result<Vec<RecordId>> {
         let mut ids = Vec::new();
         for block in &self.blocks {
-            ids.extend(Payload::open(&self.source, block.id, &block.bytes(&self.log)?)?.ids()?);
+            ids.extend(self.decoder.ids(&Payload::open(&self.source, block.id, &block.bytes(&self.log)?)?)?);
         }
         Ok(ids)
     }
@@ -92,6 +92,16 @@ struct FedPartition<T> {
 impl<T: Send> SourcePartition<T> for FedPartition<T> {
     fn compute(&self, out: &mut dyn SourceOutput<T>) -> Result<()> {
         self.decoder.decode_fed(&self.records, out)
+    }
+
+    fn ids(&self) -> Result<Vec<RecordId>> {
+        Ok(self.records.iter().filter_map(|record| self.decoder.fed_id(record)).collect())
+    }
+
+    fn compute_without(&self, mut repeated: &[bool], out: &mut dyn SourceOutput<T>) -> Result<()> {
+        let is_new =
+            |record: &&FedRecord| self.decoder.fed_id(record).is_none() || repeated.split_off_first() != Some(&true);
+        self.decoder.decode_fed(&Vec::from_iter(self.records.iter().filter(is_new).cloned()), out)
     }
 
     fn records(&self) -> u64 {

@@ -67,7 +67,7 @@ impl Layout {
             append(false, &mut block, |out| Shaped::write(None, shape, &record[4..], out)).map(|()| block)
         };
         let mut blocks = each_record(&payload[HEADER + self.shape_bytes()..]).map(block).collect::<Result<Vec<_>>>()?;
-        for (index, RecordId { id, received_ms }) in ids::decode(ids)? {
+        for (index, RecordId { id, received_ms, .. }) in ids::decode(ids)? {
             let (block, mut own) = (&mut blocks[index as usize], Vec::new());
             ids::append(&mut own, 0, &id, received_ms);
             *block = with_ids(&own, std::mem::take(block));
@@ -142,8 +142,13 @@ impl<'a> Payload<'a> {
         Ok(Payload { source, block, codec, shape, records, ids, repeated: Vec::new(), relayed: None })
     }
 
-    pub(crate) fn ids(&self) -> Result<impl Iterator<Item = RecordId> + use<>> {
-        Ok(ids::decode(self.ids)?.into_iter().map(|(_, id)| id))
+    /// Returns the ids, each with the index of its record.
+    pub(crate) fn ids(&self) -> Result<Vec<(u64, RecordId)>> {
+        ids::decode(self.ids)
+    }
+
+    pub(crate) fn values(&self) -> Result<Vec<&'a [u8]>> {
+        each_record(self.records).map(|record| self.value(&record[4..])).collect()
     }
 
     /// Takes a flag for each id from the front of `repeated`, and leaves out the records whose flag is set. If none is, they all stay.

@@ -407,7 +407,7 @@ impl<T> SourcePartition<T> for Decoded<T> {
     }
 
     fn ids(&self) -> Result<Vec<RecordId>> {
-        let mut ids = Ids(Vec::new());
+        let mut ids = Ids(Vec::new(), &self.decoder);
         self.raw.compute(&mut ids).map(|()| ids.0)
     }
 
@@ -457,12 +457,12 @@ impl<T> SourceOutput<OwnedRecord> for Decoding<'_, T> {
 }
 
 /// Collects the ids of a relay's records. Malformed ones are left to [`Decoding`].
-struct Ids(Vec<RecordId>);
+struct Ids<'a, T>(Vec<RecordId>, &'a Decoder<T>);
 
-impl SourceOutput<OwnedRecord> for Ids {
+impl<T> SourceOutput<OwnedRecord> for Ids<'_, T> {
     fn records(&mut self, chunk: Vec<OwnedRecord>) -> Result<()> {
         for payload in chunk.iter().filter_map(|record| Payload::relayed(record).transpose()) {
-            self.0.extend(payload?.ids()?);
+            self.0.extend(self.1.ids(&payload?)?);
         }
         Ok(())
     }

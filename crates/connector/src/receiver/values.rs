@@ -24,7 +24,7 @@ impl<T: Serialize + DeserializeOwned> Values<T> {
     }
 
     /// Returns the decoder of a block.
-    fn of_block(&self, payload: &Payload<'_>, former: &[Former<T>]) -> Result<OfBlock<T>> {
+    pub(super) fn of_block(&self, payload: &Payload<'_>, former: &[Former<T>]) -> Result<OfBlock<T>> {
         payload.expect(&[payload::Codec::Values, payload::Codec::ShapeAndValues, payload::Codec::ShapedValue])?;
         let recorded = Shaped::new(payload.shape, &[]);
         let is_own = matches!(recorded.conversion(self.0.shape()), Ok(None));
@@ -74,7 +74,7 @@ impl<T: Serialize + DeserializeOwned + Send + 'static> DecodeBlocks<T> for Value
     }
 }
 
-struct OfBlock<T> {
+pub(super) struct OfBlock<T> {
     codec: Codec<T>,
     shape: Box<str>,
     /// The shape is that of `T`, or is not recorded.
@@ -97,7 +97,7 @@ impl<T: Serialize + DeserializeOwned> OfBlock<T> {
     }
 
     #[inline]
-    fn read(&self, value: &[u8]) -> Result<T> {
+    pub(super) fn read(&self, value: &[u8]) -> Result<T> {
         let record = Shaped::new(&self.shape, value);
         let read = match self.former.first() {
             _ if self.is_own => self.codec.decode(value),

@@ -43,7 +43,7 @@ pub use decode::{Decode, DecodeWith, Json, Raw, Utf8, WrongSetting};
 pub use events::{SourceEvent, SourceEvents};
 pub use inherit::FormerPositions;
 pub use inherit::by_partition;
-pub use output::{FedRecord, MalformedRecord, RecordId, SourceOutput};
+pub use output::{FedRecord, MalformedRecord, RecordId, RequestDigest, SourceOutput};
 pub use pacing::{Backlog, NextTime, Pacing, Prefetch, Use};
 pub use partitioned::{PartitionedLog, PartitionedSource};
 pub use planned::PlannedBatches;

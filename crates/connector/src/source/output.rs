@@ -67,8 +67,24 @@ pub struct MalformedRecord {
 pub struct RecordId {
     /// The id that its sender has chosen.
     pub id: String,
-    /// When it was received, in ms since the Unix epoch. A replay must return the same time.
+    /// When it was received, in ms since the Unix epoch, or 0 for the time of its batch. A replay must return the same time.
     pub received_ms: u64,
+    /// Set if a repetition must have the same content.
+    pub digest: Option<RequestDigest>,
+}
+
+/// Stands for the content of a request.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
+pub struct RequestDigest {
+    pub(crate) of_type: u32,
+    pub(crate) of_value: u64,
+}
+
+impl RequestDigest {
+    /// Returns whether two requests are known to differ. Those of two types cannot be compared.
+    pub fn contradicts(self, other: RequestDigest) -> bool {
+        self.of_type == other.of_type && self.of_value != other.of_value
+    }
 }
 
 /// A record that a test feeds.

@@ -255,7 +255,7 @@ impl Builder<InCluster> {
             u64::try_from(directory_retention.as_millis()).ok().filter(|_| tasks.is_alone_in_directory());
         let session_ms = tasks.storage.only.is_none().then(|| tasks.storage.tasks.session_timeout().as_millis() as u64);
         tasks.policy = Policy { followers, standbys, session_ms, retention_ms };
-        if parts.calls.has_answers && tasks.port.is_none() {
+        if !parts.calls.requests.is_empty() && tasks.port.is_none() {
             return Err(Error::configuration(format!(
                 "in a cluster, an answer may arise in another process than its request. {}",
                 Port::ADVICE

@@ -179,16 +179,19 @@ impl RunningCluster {
     /// Answers other processes, and lets the handlers of this one fetch their answers.
     pub(super) fn serve_peers(&self, listener: Listener) -> Result<Option<Server>> {
         let (weak, running) = (Arc::downgrade(&self.0), self.clone());
-        let fetch: Fetch = Arc::new(move |operator, key, timeout| {
+        let fetch: Fetch = Arc::new(move |operators, key, timeout| {
             let running = weak
                 .upgrade()
                 .map(RunningCluster)
                 .ok_or_else(|| Error::new(ErrorKind::Stopped, "the process has stopped"))?;
             let since = Instant::now();
             running.catch_up(since, timeout)?;
-            let mut found =
-                running.insist(0, &Question::Get { operator: operator.into(), keys: vec![key] }, since, timeout)?;
-            Ok(found.values.pop().flatten().map(|value| (found.shape, value)))
+            let read = |operator: &&str| {
+                let question = Question::Get { operator: (*operator).into(), keys: vec![key.into()] };
+                let mut found = running.insist(0, &question, since, timeout)?;
+                Ok(found.values.pop().flatten().map(|value| (found.shape, value)))
+            };
+            operators.iter().map(read).collect()
         });
         self.0.tasks.after_commit.iter().for_each(|part| part.join(&fetch));
         let reply = move |bytes: &[u8]| {

@@ -92,7 +92,9 @@ impl Builder {
         let memory = Memory::new(settings.memory, resources.contexts.as_ref());
         settings.limits = memory.parts();
         let path = path_of(&settings)?;
-        let lock = Directory::lock(&path)?;
+        // A server such as gunicorn starts the new worker while the old one stops.
+        let patience = if storage.is_none() { settings.graceful_stop_timeout() } else { Duration::ZERO };
+        let lock = Directory::lock_within(&path, patience)?;
         let history =
             resources.joining(&settings, &runtime).map(|joining| joining.bring_up_to_date(&path)).transpose()?;
         let opening = |store| Opening::new(store, &path, &settings, &runtime);
@@ -195,6 +197,10 @@ pub(crate) fn described(
         let former = settings.former_names(name).into_iter();
         settings.renamed.extend(former.map(|old| (old + ending, format!("{name}{ending}"))));
     }
+    let removed = parts.state.operators.iter().filter(|of| settings.removed.iter().any(|name| name == of.name()));
+    for types in removed.filter_map(|operator| operator.stored_types()) {
+        types.is_expendable.store(true, std::sync::atomic::Ordering::Relaxed);
+    }
     let asked_ms = parts.graph.checkpoint_interval.map(|interval| interval.as_millis() as u64);
     if asked_ms.is_some_and(|asked_ms| asked_ms < settings.checkpoint_interval_ms()) {
         settings.checkpoint_interval = parts.graph.checkpoint_interval;
@@ -292,6 +298,7 @@ impl OpenContext {
                 process,
                 directory: opened.directory.path().into(),
                 readable: opened.parts.state.readable.as_slice().into(),
+                lease: opened.store_log.as_ref().map(|log| log.lease()),
             },
             process,
             #[cfg(feature = "console")]

@@ -15,11 +15,16 @@ use crate::compute::exec::Effect;
 use crate::compute::rdd::Storage;
 use crate::graph::run::BatchRun;
 
+/// Larger output goes to its sink while the batch runs, so the batch cannot be undone.
+const HELD_BYTES: usize = 1 << 20;
+
 /// Where the output of one batch to one sink goes.
 pub(crate) struct OutputTarget {
     order: Mutex<Order>,
     /// Takes the output of a finished task of a batch; `None` if the output is dropped.
     send: Option<HandRecords>,
+    /// While it is set, it has all output of the batch.
+    held: Mutex<Option<Held>>,
     /// Number of records that it has taken.
     sent: AtomicU64,
     /// A task keeps about this much of its output in memory, and the rest on disk.
@@ -72,6 +77,8 @@ impl Spilled {
     }
 }
 
+/// Pieces of output, and their size.
+type Held = (Vec<(BatchTime, Records)>, usize);
 type HandRecords = Box<dyn Fn(BatchTime, Records) + Send + Sync>;
 
 /// Outputs go to the sink in the order of the partitions: what ends early waits for those before it.
@@ -94,12 +101,20 @@ impl OutputTarget {
     }
 
     pub(crate) fn in_pieces(send: Option<HandRecords>, piece_bytes: usize) -> Arc<Self> {
-        Arc::new(OutputTarget { order: Mutex::default(), sent: AtomicU64::new(0), send, piece_bytes, is_unused: false })
+        Arc::new(OutputTarget {
+            order: Mutex::default(),
+            held: Mutex::default(),
+            sent: AtomicU64::new(0),
+            send,
+            piece_bytes,
+            is_unused: false,
+        })
     }
 
     pub(crate) fn unused() -> Arc<Self> {
         Arc::new(OutputTarget {
             order: Mutex::default(),
+            held: Mutex::default(),
             sent: AtomicU64::new(0),
             send: None,
             piece_bytes: usize::MAX,
@@ -150,12 +165,43 @@ impl OutputTarget {
         is_next
     }
 
-    /// Hands records to the sink at once.
+    /// Hands records to the sink, whatever tasks are open.
     pub(crate) fn pass(&self, batch: BatchTime, records: Records) {
-        if let Some(send) = &self.send {
-            self.sent.fetch_add(records.len() as u64, Ordering::Relaxed);
-            send(batch, records);
+        let Some(send) = &self.send else { return };
+        self.sent.fetch_add(records.len() as u64, Ordering::Relaxed);
+        let mut held = self.held();
+        let Some((pieces, bytes)) = &mut *held else { return send(batch, records) };
+        *bytes += records.bytes();
+        pieces.push((batch, records));
+        if *bytes > HELD_BYTES {
+            self.send_all(held.take());
         }
+    }
+
+    /// Keeps small output from the sink until [`release`](Self::release).
+    pub(crate) fn hold(&self) {
+        *self.held() = Some(Default::default());
+    }
+
+    /// Drops the output so far. Returns false if the sink has some.
+    pub(crate) fn undo(&self) -> bool {
+        *self.lock() = Order::default();
+        self.sent.store(0, Ordering::Relaxed);
+        self.held().as_mut().map(std::mem::take).is_some()
+    }
+
+    pub(crate) fn release(&self) {
+        self.send_all(self.held().take());
+    }
+
+    fn send_all(&self, held: Option<Held>) {
+        if let Some((send, (pieces, _))) = self.send.as_ref().zip(held) {
+            pieces.into_iter().for_each(|(batch, records)| send(batch, records));
+        }
+    }
+
+    fn held(&self) -> MutexGuard<'_, Option<Held>> {
+        self.held.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     fn lock(&self) -> MutexGuard<'_, Order> {

@@ -84,8 +84,8 @@ pub(crate) struct CallParts {
     pub(crate) after_commit: Vec<Arc<dyn AfterCommit>>,
     /// The limit of each operator that makes its batch wait for calls.
     pub(crate) in_flight: Vec<u64>,
-    /// Handlers get answers from the state of the first task.
-    pub(crate) has_answers: bool,
+    /// The sources whose records are answered.
+    pub(crate) requests: Vec<Arc<str>>,
     /// By the name of their source.
     pub(crate) ids: HashMap<Arc<str>, Arc<Repeated>>,
     /// The operators whose results can come in a later batch than their records.

@@ -5,6 +5,7 @@
 //! - `recovery_checks` says whether log, checkpoint and sinks belong together. `manifest` and `routes` are what a checkpoint
 //!   records for that.
 //! - `pacing` limits a batch, and `missed` groups the batches that were due during downtime.
+//! - `search` finds the records that make a batch fail.
 //! - `admin` has the commands of operators, such as skipping a record. `settings` and `memory` have the program's choices.
 //!
 //! `runtime` feeds the machines and carries out their commands.
@@ -20,6 +21,7 @@ pub(crate) mod pacing;
 pub(crate) mod recovery_checks;
 pub(crate) mod role;
 pub(crate) mod routes;
+pub(crate) mod search;
 pub(crate) mod settings;
 
 use millpond_connector::time::BatchTime;

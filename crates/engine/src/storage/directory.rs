@@ -16,6 +16,7 @@ use std::fs::{Permissions, set_permissions};
 use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
+use std::time::Duration;
 
 use millpond_state::{LocalSnapshotStore, Snapshot, SnapshotStore, StateBackend, StateStore, StoreOptions};
 use millpond_wal::DirectoryLock;
@@ -74,8 +75,13 @@ impl Directory {
     /// # Errors
     /// Fails if the directory is in use or contains foreign files. A foreign directory is not changed.
     pub(crate) fn lock(path: &Path) -> Result<DirectoryLock> {
+        Directory::lock_within(path, Duration::ZERO)
+    }
+
+    /// Like [`lock`](Self::lock), but gives another process this long to end.
+    pub(crate) fn lock_within(path: &Path, limit: Duration) -> Result<DirectoryLock> {
         look_for_strangers(path)?;
-        let lock = DirectoryLock::acquire(path)?;
+        let lock = DirectoryLock::acquire_within(path, limit)?;
         delete(&path.join("spill")).map(|()| lock)
     }
 

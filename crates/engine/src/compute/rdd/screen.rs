@@ -47,6 +47,8 @@ impl Skipped {
 pub(crate) struct Probe {
     /// How many pass. None do of a strand that is missing here.
     pub(crate) limits: BTreeMap<Strand, u64>,
+    /// The parts that it is for, or none for all. The records of others pass.
+    pub(crate) parts: Vec<Arc<str>>,
     /// The origins to look for. Without any, the first record that is withheld is found.
     pub(crate) origins: Vec<String>,
     /// The length of each strand, and what was found in it.
@@ -54,6 +56,10 @@ pub(crate) struct Probe {
 }
 
 impl Probe {
+    pub(crate) fn covers(&self, part: &str) -> bool {
+        self.parts.is_empty() || self.parts.iter().any(|own| **own == *part)
+    }
+
     pub(crate) fn seen(&self) -> MutexGuard<'_, BTreeMap<Strand, (u64, Option<Skipped>)>> {
         self.seen.lock().unwrap_or_else(PoisonError::into_inner)
     }

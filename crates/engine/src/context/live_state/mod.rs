@@ -32,6 +32,7 @@ use crate::compute::rdd::{Key, Value};
 use crate::observe::status::Status;
 use crate::operators::state::{ReadState, Readable};
 use crate::runtime::mailbox::Message;
+use crate::storage::in_store::lease::Lease;
 use millpond_connector::Process;
 use millpond_connector::error::{Error, ErrorKind, Result};
 use millpond_connector::guard::{self, Place};
@@ -60,6 +61,7 @@ pub(crate) struct Links {
     pub(crate) process: Process,
     pub(crate) directory: Arc<Path>,
     pub(crate) readable: Arc<[Readable]>,
+    pub(crate) lease: Option<Arc<Lease>>,
 }
 
 /// The newest batch that an answer by way of the driver has contained, to any reader of the operator.
@@ -264,9 +266,9 @@ impl<K: Key, V: Value> TaskState<K, V> {
         Ok(batch.map(|batch| AsOf { batch, content }))
     }
 
-    /// Reads a served operator. Returns `None` if it is not served, or not yet up to the batch of an earlier answer.
+    /// Reads a served operator. Returns `None` if it is not served, not yet up to the batch of an earlier answer, or without a lease.
     fn read_served(&self, keys: &[KeyBytes], found: &mut dyn FnMut(usize, Option<V>)) -> Result<Option<BatchTime>> {
-        if !self.is_served {
+        if !self.is_served || self.links.lease.as_ref().is_some_and(|lease| !lease.admits()) {
             return Ok(None);
         }
         let batch = self.reads.read_served(keys, found)?;

@@ -13,7 +13,7 @@ use millpond_connector::sink::{Encode, Json};
 use millpond_connector::time::BatchTime;
 
 use super::effects::{read_entries, write_entries};
-use super::replies::{Answered, Replies};
+use super::replies::{Outcome, Replies};
 use super::settings::changed_type;
 use super::{AfterCommit, CallBook, Fetch, each_batch};
 use crate::compute::answers::Kind;
@@ -23,9 +23,13 @@ use crate::graph::input_rules::GraphInputRules;
 use crate::graph::run::BatchRun;
 use crate::graph::stream::DStream;
 use crate::operators::output::stand_in::StandIn;
-use crate::operators::sources::repeated::{Repeated, STEP_MS, timer_ms};
+use crate::operators::sources::repeated::{Arrived, First, Repeated, STEP_MS, timer_ms};
+use crate::operators::state::Part;
 use crate::operators::state::map_with_state::State;
 use millpond_state::KeyBytes;
+
+/// Follows the name of a source in that of its answers.
+pub(crate) const ANSWERS: &str = ".answers";
 
 /// Until when an id is remembered, and its answer if it has one.
 type Kept<A> = (u64, Option<A>);
@@ -36,8 +40,10 @@ impl<A: Value + Sync> DStream<'_, (String, A)> {
     /// Answers the requests of the source with this name. Each record is the id of a request and its answer, and must be in the same
     /// batch as the request. A request without such a record gets an error.
     ///
+    /// A request that fails anywhere in its batch changes nothing, and its caller gets the error.
+    ///
     /// The answers are given after all sinks have committed, and need no sink themselves. They are state with the name of the source
-    /// and `.answers`. The test kit shows them as the output of that name.
+    /// and `.answers`. The test kit shows them as the output of that name, and the errors as that with `.errors`.
     ///
     /// ```
     /// # fn f(graph: &millpond::Graph<'_>) {
@@ -54,21 +60,18 @@ impl<A: Value + Sync> DStream<'_, (String, A)> {
             Ok(ids) => ids,
             Err(why) => return graph.fail(format!("answer() for source `{source}`: {why}")),
         };
-        let (name, node, memo) = (Arc::<str>::from(format!("{source}.answers")), self.node(), graph.next_memo());
-        if graph.is_under_test() {
-            return self.sink_records(&name, StandIn, |answer, _, out| Json.encode(answer, out));
-        }
+        let (name, node, memo) = (Arc::<str>::from(format!("{source}{ANSWERS}")), self.node(), graph.next_memo());
         graph.with_program(|parts| {
-            parts.calls.has_answers = true;
-            parts.state.companions.push((source.to_string(), ".answers"));
+            parts.calls.requests.push(source.into());
+            parts.state.companions.push((source.to_string(), ANSWERS));
             parts.calls.after_commit.push(if is_shared {
-                Arc::new(Fetched(replies.clone(), name.clone()))
+                Arc::new(Fetched(replies.clone(), source.into()))
             } else {
                 Arc::new(replies.clone())
             });
         });
-        if graph.tasks().is_some() {
-            return self.keep_in_first_task(&name, ids);
+        if graph.tasks().is_some() && !graph.is_under_test() {
+            return self.keep_in_first_task(&name, ids).of_answers(&replies).discard();
         }
         let answers = Answers { name: name.clone(), ids: ids.clone(), outside: graph.outside(), codec: Codec::new() };
         let asked = move |run: &Arc<BatchRun>| {
@@ -82,31 +85,69 @@ impl<A: Value + Sync> DStream<'_, (String, A)> {
         let requests = DStream::new(graph.clone(), self.label.clone(), self.as_upstream(), move |run| {
             Ok(input(run)?.unwrap_or_else(|| Rdd::nothing(run.env.clone())))
         });
-        let node =
-            requests.map_with_clock((&name, "answers"), STEP_MS, move |run| ids.clock_ms(run), recall).hidden().node();
-
-        graph.add_output(each_batch(&name, move |run| {
+        let of_clock = ids.clone();
+        // A test reads a sink of this name.
+        let of_state = if graph.is_under_test() { format!("{source}.kept{ANSWERS}") } else { name.to_string() };
+        let recalled =
+            requests.map_with_clock((&of_state, "answers"), STEP_MS, move |run| of_clock.clock_ms(run), recall);
+        let recalled = recalled.of_answers(&replies);
+        let node = recalled.node();
+        // Each request of a batch, with its own digest.
+        let outcomes = move |run: &Arc<BatchRun>| {
             // Answers expire in the same batches as their ids.
-            if asked(run)?.is_some() {
-                let (answered, occasion) = (node.rdd(run)?.collect()?, outside.occasion());
-                replies
-                    .lock()
-                    .uncommitted
-                    .extend((occasion.is_news && !is_shared).then_some((occasion.batch, answered)));
+            if asked(run)?.is_none() {
+                return Ok(Vec::new());
+            }
+            let answers = HashMap::<_, _>::from_iter(node.rdd(run)?.collect()?);
+            let outcome =
+                |Arrived { id, digest, first, .. }| (Outcome { answer: answers.get(&id).cloned(), id, first }, digest);
+            Ok::<_, Error>(Vec::from_iter(ids.of_batch(run)?.into_iter().map(outcome)))
+        };
+        if graph.is_under_test() {
+            let memo = graph.next_memo();
+            let results = DStream::new(graph.clone(), name.clone(), self.as_upstream(), move |run| {
+                let result = |(outcome, digest): (Outcome<A>, _)| match outcome.of_request(digest) {
+                    Ok(answer) => Ok((outcome.id, answer)),
+                    Err(error) => Err((outcome.id, error.to_string())),
+                };
+                let results = run.once(memo, || Ok(Vec::from_iter(outcomes(run)?.into_iter().map(result))))?;
+                Ok(Rdd::of_partitions(run.env.clone(), vec![results]))
+            });
+            let (answers, errors) = results.split_errors();
+            answers.sink_records(&name, StandIn, |answer, _, out| Json.encode(answer, out));
+            return errors.sink_records(&format!("{source}.errors"), StandIn, |error, _, out| Json.encode(error, out));
+        }
+        graph.add_output(each_batch(&name, move |run| {
+            let (outcomes, occasion) = (outcomes(run)?, outside.occasion());
+            if occasion.is_news && !is_shared && !outcomes.is_empty() {
+                let outcomes = outcomes.into_iter().map(|(outcome, _)| outcome).collect();
+                replies.lock().uncommitted.push((occasion.batch, outcomes));
             }
             Ok(())
         }));
     }
 }
 
-impl<A: Value + Sync> DStream<'_, (String, A)> {
+impl<U: Send + 'static> DStream<'_, U> {
+    /// Hides the rows of the preceding operator, and applies the migrations of the program to the answers in them.
+    fn of_answers<A: Value>(self, replies: &Replies<A>) -> Self {
+        if let Some(types) = self.operator().and_then(|operator| operator.stored_types()) {
+            types.set_parts(vec![Part::at::<A>(&["1", "?"])]);
+            replies.lock().steps.iter().for_each(|step| types.add(step()));
+        }
+        self.hidden()
+    }
+}
+
+impl<'g, A: Value + Sync> DStream<'g, (String, A)> {
     /// Brings the answers of all tasks to the one that has the ids. A request is there some batches before its answer.
-    fn keep_in_first_task(self, name: &Arc<str>, ids: Arc<Repeated>) {
+    fn keep_in_first_task(self, name: &Arc<str>, ids: Arc<Repeated>) -> DStream<'g, ()> {
         self.needs_complete_results();
         let gathered = self.gather(&format!("{name}.replies"));
         let (node, of_clock) = (gathered.node(), ids.clone());
         let both = DStream::new(gathered.graph.clone(), gathered.label.clone(), gathered.as_upstream(), move |run| {
-            let requests = ids.of_batch(run)?.into_iter().filter_map(|(id, until_ms)| Some((id, (until_ms?, None))));
+            let requests =
+                ids.of_batch(run)?.into_iter().filter(|of| of.is_new).map(|of| (of.id, (of.first.until_ms, None)));
             let answers = node.rdd(run)?.collect()?.into_iter().map(|(id, answer)| (id, (0, Some(answer))));
             Ok(Rdd::of_partitions(run.env.clone(), vec![answers.chain(requests).collect()]))
         });
@@ -124,25 +165,28 @@ impl<A: Value + Sync> DStream<'_, (String, A)> {
             }
             None::<()>
         };
-        both.map_with_clock((name, "answers"), STEP_MS, clock, keep).hidden().discard();
+        both.map_with_clock((name, "answers"), STEP_MS, clock, keep)
     }
 }
 
-/// In a cluster, handlers read their answers from the state with this name.
+/// In a cluster, handlers read their answers from the state of the source with this name.
 struct Fetched<A>(Replies<A>, Arc<str>);
 
 impl<A: Value> AfterCommit for Fetched<A> {
     fn committed(&self, _: BatchTime) {}
 
+    fn undo(&self, _: BatchTime) {}
+
     fn reset(&self) {}
 
     fn join(&self, fetch: &Fetch) {
-        let (fetch, name) = (fetch.clone(), self.1.clone());
-        self.0.lock().remote = Some(Arc::new(move |id, timeout| {
-            let Some((shape, kept)) = fetch(&name, KeyBytes::encode(id)?.as_bytes().into(), timeout)? else {
-                return Ok(None);
-            };
-            Ok(Shaped::new(&shape, &kept).read(&Codec::<Kept<A>>::new())?.1)
+        let (fetch, names) = (fetch.clone(), [ANSWERS, ".ids"].map(|ending| format!("{}{ending}", self.1)));
+        self.0.lock().remote = Some(Arc::new(move |id, digest, timeout| {
+            let found = fetch(&[&names[0], &names[1]], KeyBytes::encode(id)?.as_bytes(), timeout)?;
+            let row = |number: usize| found[number].as_ref().map(|(shape, row)| Shaped::new(shape, row));
+            let kept = row(0).map(|kept| kept.read(&Codec::<Kept<A>>::new())).transpose()?;
+            let first = row(1).map(|first| first.read(&Codec::<First>::new())).transpose()?.unwrap_or_default();
+            Outcome { id: id.into(), first, answer: kept.and_then(|(_, answer)| answer) }.of_request(digest)
         }));
     }
 }
@@ -186,8 +230,8 @@ impl<A: Value> Answers<A> {
     fn of_batch(&self, run: &BatchRun, records: Vec<(String, A)>) -> Result<Vec<Asked<A>>> {
         let (ids, count) = (self.ids.of_batch(run)?, records.len());
         let mut first = HashMap::<_, _>::from_iter(records.into_iter().rev());
-        let new = || ids.iter().filter(|(_, until_ms)| until_ms.is_some());
-        let given = Vec::from_iter(new().filter_map(|(id, _)| first.remove_entry(id)));
+        let new = || ids.iter().filter(|of| of.is_new);
+        let given = Vec::from_iter(new().filter_map(|of| first.remove_entry(&of.id)));
         if given.len() < count && !run.env.legacy().is_committed {
             return Err(stray_answer(&self.name));
         }
@@ -196,8 +240,8 @@ impl<A: Value> Answers<A> {
         } else {
             given
         });
-        let asked = |(id, until_ms): (String, Option<u64>)| {
-            let kept = until_ms.map(|until_ms| (until_ms, given.remove(&id)));
+        let asked = |Arrived { id, is_new, first, .. }| {
+            let kept = is_new.then(|| (first.until_ms, given.remove(&id)));
             (id, kept)
         };
         Ok(ids.into_iter().map(asked).collect())
@@ -255,7 +299,7 @@ fn recall<A: Value>(
     id: &String,
     asked: Option<Option<Kept<A>>>,
     state: &mut State<'_, Kept<A>>,
-) -> Option<Answered<A>> {
+) -> Option<(String, A)> {
     let Some(new) = asked else {
         state.remove();
         return None;
@@ -267,5 +311,5 @@ fn recall<A: Value>(
         state.set_timer(timer_ms(new.0));
         state.update(new);
     }
-    Some((id.clone(), state.get().and_then(|(_, answer)| answer.clone())))
+    Some((id.clone(), state.get()?.1.clone()?))
 }

@@ -24,7 +24,7 @@ use crate::compute::answers::{Answers, Kind};
 use crate::compute::rdd::{Key, Rdd, RddEnv, Skipped, Value};
 use crate::graph::ANY_SLIDE;
 use crate::graph::stream::DStream;
-use crate::operators::state::{KeyedState, Readable};
+use crate::operators::state::{KeyedState, Part, Readable};
 
 const KIND: &str = "call_after_commit";
 /// The shape of the outcomes that orders have made.
@@ -42,7 +42,7 @@ impl<'g, K: Key + Clone, R: Value> DStream<'g, (K, R)> {
     /// the other side honours that id**, for longer than your longest downtime.
     ///
     /// The calls of a key are made one at a time, in order. Batches do not wait for them. Open requests are state under `name`, so in a
-    /// cluster a `shuffle` comes first.
+    /// cluster a `shuffle` comes first. [`schema`](Self::schema) converts them if their type has changed.
     ///
     /// ```
     /// # use millpond::{calls::Calls, prelude::*};
@@ -70,6 +70,7 @@ impl<'g, K: Key + Clone, R: Value> DStream<'g, (K, R)> {
         graph.set_slide_ms(&name, ANY_SLIDE);
         graph.with_program(|parts| parts.calls.delaying.push(name.clone()));
         let keyed = KeyedState::<K, Open<R>>::new(name.clone(), KIND, graph.key_type::<K>(&name), None);
+        keyed.types.set_parts(vec![Part::at::<R>(&["*", "1"])]);
         graph.add_operator(keyed.clone());
         graph.add_readable(Readable::new::<K, Open<R>>(&name, keyed.clone(), &keyed.access));
         let signals = graph.outside().signals.clone();
@@ -107,7 +108,7 @@ struct Effects<K, R: Value> {
 }
 
 impl<K: Key + Clone, R: Value> Effects<K, R> {
-    /// Computes a batch. This is no task, so nothing undoes it: a batch that fails later recovers from the checkpoint.
+    /// Computes a batch. This is no task, so only a recovery or the undo of the whole batch takes it back.
     fn advance<A: Serialize + DeserializeOwned>(
         &self,
         env: &RddEnv,
@@ -150,7 +151,7 @@ impl<K: Key + Clone, R: Value> Effects<K, R> {
             }
         }
         let (mut requests, of_requests) = (Vec::new(), Codec::<R>::new());
-        let resumes = is_live && !self.outbox.lock().is_resumed;
+        let resumes = is_live && self.outbox.lock().resumed_in.is_none();
         for partition in state.iter_mut().filter(|_| resumes) {
             partition.visit_all(|row| {
                 for (id, request) in row.get().into_iter().flatten().cloned() {
@@ -174,7 +175,7 @@ impl<K: Key + Clone, R: Value> Effects<K, R> {
                 outbox.sender = Some(Sender::start(&self.name, &self.outbox.calls, &self.outside.signals)?);
             }
             requests.retain(|request| !outbox.sent.contains(&request.address.1));
-            (outbox.is_resumed, outbox.open, outbox.inherited) = (true, outbox.sent.len(), inherited);
+            (outbox.resumed_in, outbox.open, outbox.inherited) = (Some(batch), outbox.sent.len(), inherited);
         }
         outbox.open += requests.len();
         outbox.uncommitted.extend(requests.into_iter().map(|request| (batch, request)));
@@ -374,7 +375,7 @@ struct OutboxState {
     /// The ids that it has got, and whose outcomes are in no batch.
     sent: HashSet<String>,
     /// The first batch after a replay sends all other open requests, and sets this.
-    is_resumed: bool,
+    resumed_in: Option<BatchTime>,
     uncommitted: Vec<(BatchTime, Request)>,
     open: usize,
     /// How many requests were open at the last start or recovery, as far as that many have stayed open. Only new calls can show whether
@@ -404,9 +405,16 @@ impl AfterCommit for Outbox {
         }
     }
 
+    fn undo(&self, batch: BatchTime) {
+        let mut state = self.lock();
+        let dropped = state.uncommitted.extract_if(.., |(of, _)| *of == batch).count();
+        state.open -= dropped;
+        state.resumed_in.take_if(|resumed| *resumed == batch);
+    }
+
     fn reset(&self) {
         let mut state = self.lock();
-        (state.is_resumed, state.uncommitted) = (false, Vec::new());
+        (state.resumed_in, state.uncommitted) = (None, Vec::new());
         if !self.signals.keeps_effects.load(Ordering::SeqCst) {
             state.cancel();
         }
@@ -420,7 +428,8 @@ impl AfterCommit for Outbox {
             answered,
             excused: state.sender.as_ref().map_or(0, Sender::stuck).max(state.inherited),
             limit: self.calls.max_open,
-            needs_batch: state.open > 0 && !state.is_resumed || state.sender.as_ref().is_some_and(Sender::is_clogged),
+            needs_batch: state.open > 0 && state.resumed_in.is_none()
+                || state.sender.as_ref().is_some_and(Sender::is_clogged),
         })
     }
 }

@@ -105,7 +105,7 @@ impl CallBook {
     /// Returns what to leave out of a source or a shuffle, if anything.
     pub(crate) fn screen(&self, part: &str, time: BatchTime) -> Result<Option<Screen>> {
         let (skipped, occasion) = (self.skipped(part)?, self.occasion());
-        let probe = occasion.probe.clone().filter(|_| occasion.probed.is_none());
+        let probe = occasion.probe.clone().filter(|probe| occasion.probed.is_none() && probe.covers(part));
         let has_dead_letters = self.dead_letters.get().is_some();
         Ok((probe.is_some() || !skipped.is_empty()).then(|| Screen {
             part: part.into(),

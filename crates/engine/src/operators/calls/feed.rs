@@ -157,6 +157,10 @@ impl<T: Send + Sync> AfterCommit for Publisher<T> {
         committed.iter().for_each(|(_, records)| self.feed.notify(|queue, capacity| queue.push(records, capacity)));
     }
 
+    fn undo(&self, batch: BatchTime) {
+        lock(&self.uncommitted).retain(|(of, _)| *of != batch);
+    }
+
     fn reset(&self) {
         lock(&self.uncommitted).clear();
     }

@@ -31,6 +31,7 @@ use crate::graph::Graph;
 use crate::graph::output::{BatchOutputs, Output};
 use crate::graph::run::BatchRun;
 
+pub(crate) use answer::ANSWERS;
 pub(crate) use due::{Due, DueCalls, Show, json, letter};
 pub(crate) use effects::OpenCalls;
 pub use feed::{Feed, Lagged, Subscription};
@@ -38,7 +39,7 @@ pub(crate) use replies::Fetch;
 pub use replies::Replies;
 
 /// What the driver knows about the batch that is being computed.
-#[derive(Default)]
+#[derive(Clone, Default)]
 pub(crate) struct Occasion {
     /// The last batch time of its plan.
     pub(crate) batch: BatchTime,
@@ -72,7 +73,15 @@ pub(crate) struct Occasion {
     pub(crate) run: [u8; 16],
 }
 
+impl Occasion {
+    /// Makes it that of a computation whose results are dropped.
+    pub(crate) fn for_trial(self) -> Self {
+        Occasion { is_trial: true, is_live: false, is_news: false, to_skip: Vec::new(), ..self }
+    }
+}
+
 /// A record that an order names.
+#[derive(Clone)]
 pub(crate) struct ToSkip {
     pub(crate) order: String,
     pub(crate) source: String,
@@ -184,6 +193,9 @@ const SECTION_LIMIT_BYTES: usize = 1 << 30;
 pub(crate) trait AfterCommit: Send + Sync {
     /// Releases what belongs to the batches up to this one.
     fn committed(&self, batch: BatchTime);
+
+    /// Drops what belongs to the newest batch, which is computed again.
+    fn undo(&self, batch: BatchTime);
 
     /// Drops the rest, because the context recovers or stops.
     fn reset(&self);

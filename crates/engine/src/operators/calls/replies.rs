@@ -7,10 +7,14 @@ use std::thread::{self, Thread};
 use std::time::{Duration, Instant};
 
 use millpond_connector::error::{Error, ErrorKind, Result};
+use millpond_connector::source::RequestDigest;
 use millpond_connector::time::BatchTime;
 use smallvec::SmallVec;
 
 use super::AfterCommit;
+use crate::compute::rdd::Value;
+use crate::operators::sources::repeated::First;
+use crate::operators::state::Step;
 use crate::threads::pending::{Pending, Promise};
 
 /// Minimum time between two searches for late waits.
@@ -19,12 +23,43 @@ const TIMER_STEP: Duration = Duration::from_millis(5);
 /// Where [`answer`](crate::DStream::answer) delivers. Each `Asker` has one.
 pub struct Replies<A>(pub(super) Arc<Mutex<Desk<A>>>);
 
-/// An id, and its answer if it has one.
-pub(super) type Answered<A> = (String, Option<A>);
+/// What has become of the first request with an id.
+#[derive(Clone)]
+pub(super) struct Outcome<A> {
+    pub(super) id: String,
+    pub(super) first: First,
+    pub(super) answer: Option<A>,
+}
+
+impl<A: Clone> Outcome<A> {
+    /// Returns what a request with this id and this digest gets.
+    pub(super) fn of_request(&self, digest: Option<RequestDigest>) -> Result<A> {
+        let Outcome { id, first, answer } = self;
+        if first.digest.zip(digest).is_some_and(|(first, own)| first.contradicts(own)) {
+            return Err(Error::configuration(format!(
+                "the id {id:?} belongs to another request, so this one was not processed. Give each request an id of its own"
+            )));
+        }
+        answer.clone().ok_or_else(|| {
+            let what = match &first.failure {
+                Some(why) => format!("has failed, and has changed nothing: {why}"),
+                None => {
+                    "has no answer: the pipeline has filtered it out or skipped it, or its answer was dropped".into()
+                }
+            };
+            Error::new(
+                ErrorKind::Program,
+                format!("request {id:?} {what}. Asking again with this id gives the same error"),
+            )
+        })
+    }
+}
 
 pub(super) struct Desk<A> {
     pub(super) is_connected: bool,
-    pub(super) uncommitted: Vec<(BatchTime, Vec<Answered<A>>)>,
+    pub(super) uncommitted: Vec<(BatchTime, Vec<Outcome<A>>)>,
+    /// The migrations of stored answers. Each task of a cluster makes its own.
+    pub(super) steps: Vec<Box<dyn Fn() -> Step + Send>>,
     waiting: HashMap<String, SmallVec<Waiter<A>, 1>>,
     /// The thread that ends late waits, and when it looks next. The driver could be waiting for its log then.
     timer: Option<(Thread, Instant)>,
@@ -34,13 +69,14 @@ pub(super) struct Desk<A> {
     pub(super) remote: Option<Arc<Remote<A>>>,
 }
 
-type Remote<A> = dyn Fn(&str, Duration) -> Result<Option<A>> + Send + Sync;
+type Remote<A> = dyn Fn(&str, Option<RequestDigest>, Duration) -> Result<A> + Send + Sync;
 
-/// Waits until all pushes are processed, and reads a key of an operator in the first task. Returns the shape and the value.
-pub(crate) type Fetch = Arc<dyn Fn(&str, Vec<u8>, Duration) -> Result<Option<(String, Vec<u8>)>> + Send + Sync>;
+/// Waits until all pushes are processed, and reads a key of some operators in the first task. Returns the shapes and the values.
+pub(crate) type Fetch = Arc<dyn Fn(&[&str], &[u8], Duration) -> Result<Vec<Option<(String, Vec<u8>)>>> + Send + Sync>;
 
 struct Waiter<A> {
     promise: Promise<A>,
+    digest: Option<RequestDigest>,
     deadline: Option<Instant>,
 }
 
@@ -72,8 +108,17 @@ impl<A: Send + 'static> Replies<A> {
 /// Methods of `Replies` for extensions.
 #[easy_ext::ext(RepliesByHand)]
 impl<A: Send + 'static> Replies<A> {
+    /// Adds a migration of the stored answers to `version`.
+    pub fn add_migration<Old: Value, New: Value>(
+        &self,
+        version: u32,
+        migrate: impl Fn(Old) -> New + Send + Sync + Clone + 'static,
+    ) {
+        self.lock().steps.push(Box::new(move || Step::new(version.saturating_sub(1), false, migrate.clone())));
+    }
+
     /// Returns the next committed answer for an id. Call it before the request is pushed.
-    pub fn expect(&self, id: &str, timeout: Duration) -> Pending<A> {
+    pub fn expect(&self, id: &str, digest: Option<RequestDigest>, timeout: Duration) -> Pending<A> {
         let (mut desk, deadline) = (self.lock(), Instant::now().checked_add(timeout));
         if let Some(why) = &desk.end {
             return Pending::ready(Err(Error::new(ErrorKind::Stopped, why.clone())));
@@ -102,20 +147,23 @@ impl<A: Send + 'static> Replies<A> {
             _ => {}
         }
         let (promise, pending) = Pending::new();
-        desk.waiting.entry(id.into()).or_default().push(Waiter { promise, deadline });
+        desk.waiting.entry(id.into()).or_default().push(Waiter { promise, digest, deadline });
         pending
     }
 
     /// In a cluster, returns the answer to a request, and a sender on which to say that its push is acknowledged.
-    pub fn fetch(&self, id: &str, timeout: Duration) -> Option<(Pending<A>, mpsc::Sender<()>)> {
+    pub fn fetch(
+        &self,
+        id: &str,
+        digest: Option<RequestDigest>,
+        timeout: Duration,
+    ) -> Option<(Pending<A>, mpsc::Sender<()>)> {
         let remote = self.lock().remote.clone()?;
         let ((pushed, is_pushed), id, since) = (mpsc::channel(), id.to_owned(), Instant::now());
         let answer = Pending::of_thread(move || {
             is_pushed.recv_timeout(timeout).map_err(|_| too_late())?;
-            let found = remote(&id, timeout.saturating_sub(since.elapsed()));
-            found
-                .map_err(|error| if error.kind() == ErrorKind::Retry { too_late().with_source(error) } else { error })?
-                .ok_or_else(|| no_answer(&id))
+            remote(&id, digest, timeout.saturating_sub(since.elapsed()))
+                .map_err(|error| if error.kind() == ErrorKind::Retry { too_late().with_source(error) } else { error })
         });
         Some((answer, pushed))
     }
@@ -127,11 +175,15 @@ impl<A: Clone + Send + 'static> AfterCommit for Replies<A> {
         let mut desk = self.lock();
         let Desk { uncommitted, waiting, .. } = &mut *desk;
         let committed = uncommitted.extract_if(.., |(of, _)| *of <= batch).flat_map(|(_, answers)| answers);
-        let awaited = Vec::from_iter(committed.filter_map(|(id, answer)| Some((waiting.remove(&id)?, id, answer))));
+        let awaited = Vec::from_iter(committed.filter_map(|outcome| Some((waiting.remove(&outcome.id)?, outcome))));
         drop(desk);
-        for (waiters, id, answer) in awaited {
-            waiters.iter().for_each(|waiter| waiter.promise.set(answer.clone().ok_or_else(|| no_answer(&id))));
+        for (waiters, outcome) in awaited {
+            waiters.iter().for_each(|waiter| waiter.promise.set(outcome.of_request(waiter.digest)));
         }
+    }
+
+    fn undo(&self, batch: BatchTime) {
+        self.lock().uncommitted.retain(|(of, _)| *of != batch);
     }
 
     fn reset(&self) {
@@ -156,6 +208,7 @@ impl<A> Default for Replies<A> {
         let desk = Desk {
             is_connected: false,
             uncommitted: Vec::new(),
+            steps: Vec::new(),
             waiting: HashMap::new(),
             timer: None,
             end: None,
@@ -175,13 +228,6 @@ impl<A> fmt::Debug for Replies<A> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("Replies").finish_non_exhaustive()
     }
-}
-
-fn no_answer(id: &str) -> Error {
-    let what = format!(
-        "request {id:?} has no answer: the pipeline has filtered it out, or skipped it because it failed; or it was processed before the program had answers. Asking again with this id gives the same error"
-    );
-    Error::new(ErrorKind::Program, what)
 }
 
 fn too_late() -> Error {

@@ -3,8 +3,12 @@
 //! Only the ids pass through keyed state. The records keep their partitions and their order, so the result is still the stream of
 //! a source. Ids expire by the times at which later ones were received: a repetition can wait for its batch for any time.
 
+use std::collections::HashMap;
 use std::sync::Arc;
 use std::time::Duration;
+
+use serde::de::IgnoredAny;
+use serde::{Deserialize, Serialize};
 
 use crate::compute::rdd::{Rdd, SourceRdd};
 use crate::graph::Graph;
@@ -13,9 +17,10 @@ use crate::graph::scope::Scope;
 use crate::graph::source::Partitions;
 use crate::graph::stream::{DStream, Node};
 use crate::graph::upstream::Upstream;
+use crate::operators::calls::CallBook;
 use crate::operators::state::map_with_state::State;
 use millpond_connector::error::{Error, ErrorKind, Result};
-use millpond_connector::source::{RecordId, SourceOutput, SourcePartition};
+use millpond_connector::source::{RecordId, RequestDigest, SourceOutput, SourcePartition};
 use millpond_connector::time::BatchTime;
 
 /// The ids that expire within such a period are deleted together.
@@ -23,16 +28,38 @@ pub(crate) const STEP_MS: u64 = 10_000;
 /// Keeps sums of times from overflowing.
 const NEVER_MS: u64 = 1 << 53;
 
+/// What is remembered of the first record with an id.
+#[derive(Clone, Default, Serialize, Deserialize)]
+pub(crate) struct First {
+    pub(crate) until_ms: u64,
+    /// Only requests have these two.
+    pub(crate) digest: Option<RequestDigest>,
+    pub(crate) failure: Option<String>,
+}
+
 /// A record with an id.
-#[derive(Clone, Copy)]
+#[derive(Clone)]
 struct Arrival {
     partition: usize,
     /// Among the ids of the partition.
     index: usize,
     received_ms: u64,
+    /// What would be remembered of it. A repetition leaves the state with that of the first record.
+    first: First,
 }
 
 type Arrivals = Arc<Vec<(String, Arrival)>>;
+/// By partition and index: the first record of a repetition.
+type Earlier = Arc<Vec<Vec<Option<First>>>>;
+
+/// An id in a batch.
+pub(crate) struct Arrived {
+    pub(crate) id: String,
+    pub(crate) is_new: bool,
+    /// That of this record, which may be a repetition.
+    pub(crate) digest: Option<RequestDigest>,
+    pub(crate) first: First,
+}
 
 /// Finds the repetitions in the batches of one source.
 pub(crate) struct Repeated {
@@ -41,8 +68,9 @@ pub(crate) struct Repeated {
     repetitions: Option<Node<Arrival>>,
     arrivals_memo: usize,
     result_memo: usize,
-    flags_memo: usize,
+    earlier_memo: usize,
     retention_ms: u64,
+    outside: Arc<CallBook>,
 }
 
 impl Repeated {
@@ -62,16 +90,18 @@ impl Repeated {
             (&format!("{source}.ids"), &format!("retention {retention_ms} ms")),
             STEP_MS,
             move |run| Ok(clock_ms(run, &arrivals(run)?)),
-            move |batch, _, arrival, until| repetition(batch, arrival, until, retention_ms),
+            |batch, _, arrival, first| repetition(batch, arrival, first),
         );
+        let repetitions = repetitions.schema(2, |until_ms: u64| First { until_ms, ..First::default() });
         let repetitions = is_here.then_some(repetitions.hidden().node());
         Repeated {
             source: source.clone(),
             repetitions,
             arrivals_memo,
             result_memo: graph.next_memo(),
-            flags_memo: graph.next_memo(),
+            earlier_memo: graph.next_memo(),
             retention_ms,
+            outside: graph.outside(),
         }
     }
 
@@ -86,20 +116,23 @@ impl Repeated {
             for all in input {
                 ids.push(Arc::new(Ids(ids.len(), all.clone())));
             }
-            for repeated in self.flags(run, ids)? {
+            for earlier in self.earlier(run, ids)?.iter() {
+                let repeated = earlier.iter().map(Option::is_some).collect();
                 kept.push(Arc::new(Without(input[kept.len()].clone(), repeated)));
             }
             Ok(kept)
         })
     }
 
-    /// Returns the ids of a batch whose source has been read. A new one has the time until which it is remembered.
-    pub(crate) fn of_batch(&self, run: &BatchRun) -> Result<Vec<(String, Option<u64>)>> {
-        let repeated: Vec<Vec<bool>> = run.once(self.flags_memo, || Ok(Vec::new()))?;
-        let until = |of: &Arrival| {
-            (!repeated[of.partition][of.index]).then(|| until_ms(run.env.batch, of.received_ms, self.retention_ms))
+    /// Returns the ids of a batch whose source has been read.
+    pub(crate) fn of_batch(&self, run: &BatchRun) -> Result<Vec<Arrived>> {
+        let earlier: Earlier = run.once(self.earlier_memo, || Ok(Earlier::default()))?;
+        let arrived = |(id, own): &(String, Arrival)| {
+            let earlier = earlier[own.partition][own.index].as_ref();
+            let first = earlier.unwrap_or(&own.first).clone();
+            Arrived { id: id.clone(), is_new: earlier.is_none(), digest: own.first.digest, first }
         };
-        Ok(self.arrivals(run)?.iter().map(|(id, arrival)| (id.clone(), until(arrival))).collect())
+        Ok(self.arrivals(run)?.iter().map(arrived).collect())
     }
 
     /// Returns the time up to which ids expire in that batch.
@@ -111,12 +144,28 @@ impl Repeated {
         run.once(self.arrivals_memo, || Ok(Arrivals::default()))
     }
 
-    fn flags(&self, run: &Arc<BatchRun>, ids: Partitions<(String, Arrival)>) -> Result<Vec<Vec<bool>>> {
-        run.once(self.flags_memo, || self.find(run, ids))
+    fn earlier(&self, run: &Arc<BatchRun>, ids: Partitions<(String, Arrival)>) -> Result<Earlier> {
+        run.once(self.earlier_memo, || self.find(run, ids).map(Arc::new))
     }
 
-    /// Returns for each id of each partition whether it is a repetition.
-    fn find(&self, run: &Arc<BatchRun>, partitions: Partitions<(String, Arrival)>) -> Result<Vec<Vec<bool>>> {
+    /// Completes what would be remembered of each record.
+    fn with_outcomes(&self, batch: BatchTime, mut arrivals: Vec<(String, Arrival)>) -> Result<Arrivals> {
+        let failed = self.outside.skipped(&self.source)?.into_iter().filter_map(|skipped| {
+            let (id, IgnoredAny): (String, _) = serde_json::from_slice(skipped.record.value.as_ref()?).ok()?;
+            Some((id, skipped.record.reason))
+        });
+        let failures: HashMap<String, String> = failed.collect();
+        for (id, Arrival { received_ms, first, .. }) in &mut arrivals {
+            if *received_ms == 0 {
+                *received_ms = batch.as_ms();
+            }
+            first.until_ms = (*received_ms).max(batch.as_ms()).min(NEVER_MS) + self.retention_ms;
+            first.failure = first.digest.and_then(|_| failures.get(id).cloned());
+        }
+        Ok(Arc::new(arrivals))
+    }
+
+    fn find(&self, run: &Arc<BatchRun>, partitions: Partitions<(String, Arrival)>) -> Result<Vec<Vec<Option<First>>>> {
         let mut repeated = vec![Vec::new(); partitions.len()];
         let ids = Rdd::new(
             run.env.clone(),
@@ -128,7 +177,7 @@ impl Repeated {
                 refuses_placeholders: false,
             },
         );
-        let arrivals: Arrivals = run.once(self.arrivals_memo, || ids.collect().map(Arc::new))?;
+        let arrivals: Arrivals = run.once(self.arrivals_memo, || self.with_outcomes(run.env.batch, ids.collect()?))?;
         if arrivals.is_empty() {
             return Ok(repeated);
         }
@@ -139,8 +188,10 @@ impl Repeated {
             );
             return Err(Error::new(ErrorKind::Program, what));
         };
-        arrivals.iter().for_each(|(_, arrival)| repeated[arrival.partition].push(false));
-        repetitions.rdd(run)?.collect()?.iter().for_each(|arrival| repeated[arrival.partition][arrival.index] = true);
+        arrivals.iter().for_each(|(_, arrival)| repeated[arrival.partition].push(None));
+        for Arrival { partition, index, first, .. } in repetitions.rdd(run)?.collect()? {
+            repeated[partition][index] = Some(first);
+        }
         Ok(repeated)
     }
 }
@@ -149,34 +200,24 @@ fn clock_ms(run: &BatchRun, arrivals: &Arrivals) -> u64 {
     arrivals.iter().map(|(_, of)| of.received_ms).fold(run.env.batch.as_ms(), u64::min)
 }
 
-fn until_ms(batch: BatchTime, received_ms: u64, retention_ms: u64) -> u64 {
-    received_ms.max(batch.as_ms()).min(NEVER_MS) + retention_ms
-}
-
 pub(crate) fn timer_ms(until_ms: u64) -> u64 {
     (until_ms + 1).next_multiple_of(STEP_MS)
 }
 
 /// Returns an arrival if its id is remembered. Where the clocks of batch and receiver differ, the one that remembers longer counts.
-fn repetition(
-    batch: BatchTime,
-    arrival: Option<Arrival>,
-    until: &mut State<'_, u64>,
-    retention_ms: u64,
-) -> Option<Arrival> {
-    let Some(Arrival { received_ms, .. }) = arrival else {
-        until.remove();
+fn repetition(batch: BatchTime, arrival: Option<Arrival>, state: &mut State<'_, First>) -> Option<Arrival> {
+    let Some(arrival) = arrival else {
+        state.remove();
         return None;
     };
-    if let Some(&until_ms) = until.get() {
-        if received_ms.min(batch.as_ms()) <= until_ms {
-            return arrival;
+    if let Some(first) = state.get() {
+        if arrival.received_ms.min(batch.as_ms()) <= first.until_ms {
+            return Some(Arrival { first: first.clone(), ..arrival });
         }
-        until.cancel_timer(timer_ms(until_ms));
+        state.cancel_timer(timer_ms(first.until_ms));
     }
-    let until_ms = until_ms(batch, received_ms, retention_ms);
-    until.update(until_ms);
-    until.set_timer(timer_ms(until_ms));
+    state.set_timer(timer_ms(arrival.first.until_ms));
+    state.update(arrival.first);
     None
 }
 
@@ -211,6 +252,8 @@ fn count_repeated(flags: &[bool]) -> u64 {
 }
 
 fn arrivals(partition: usize, ids: Vec<RecordId>) -> Vec<(String, Arrival)> {
-    let arrival = |(index, RecordId { id, received_ms })| (id, Arrival { partition, index, received_ms });
+    let arrival = |(index, RecordId { id, received_ms, digest })| {
+        (id, Arrival { partition, index, received_ms, first: First { digest, ..First::default() } })
+    };
     ids.into_iter().enumerate().map(arrival).collect()
 }

@@ -1,5 +1,5 @@
 //! When the next batch is. Usually that is after one interval. Batches in which nothing would happen are left out, and a backlog
-//! gets further ones in between.
+//! or a request gets further ones in between.
 
 use super::{Command, Machine, Phase, Planned, Schedule};
 use millpond_connector::time::BatchTime;
@@ -125,7 +125,7 @@ impl Machine {
 
     pub(super) fn plan_backlog(&self, commands: &mut Vec<Command>) {
         let time = BatchTime::from_ms(self.now_ms);
-        if self.has_room() && self.planned < time && time < self.grid_after(self.planned.as_ms()) {
+        if self.has_room() && self.planned < time && time < self.next_time() {
             commands.push(Command::Plan { time, until: time });
         }
     }

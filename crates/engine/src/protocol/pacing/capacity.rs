@@ -7,6 +7,9 @@ use std::time::Duration;
 
 /// How long a batch may compute, and how long a sink may take for it, unless the interval is longer.
 const TIME: Duration = Duration::from_secs(2);
+/// The same for the records of other sources that requests have to wait for.
+const BRIEF_TIME: Duration = Duration::from_millis(10);
+const FIRST_BRIEF_RECORDS: u64 = 16;
 /// The speed that is assumed until one is measured, in records per second.
 const FIRST_SPEED: f64 = 250.0;
 /// What a record is assumed to become in memory until that is measured.
@@ -29,6 +32,13 @@ impl Capacity {
         let fitting = (bytes / FIRST_BYTES).clamp(2, first.max(2));
         let memory = Cost { records: fitting.max(proven), first: fitting, ..cost };
         Capacity { time, computing: Cost { least: round.unwrap_or(1), ..cost }, writing: cost, memory }
+    }
+
+    /// Returns the capacity for a backlog beside requests.
+    pub(crate) fn brief(round: Option<u64>) -> Self {
+        let first = round.unwrap_or(FIRST_BRIEF_RECORDS);
+        let cost = Cost { records: first, first, least: round.unwrap_or(1), fixed: 0.0, other: None };
+        Capacity { time: BRIEF_TIME, computing: cost, writing: cost, memory: Cost { records: u64::MAX, ..cost } }
     }
 
     pub(crate) fn records(&self) -> u64 {

@@ -1,7 +1,8 @@
-//! How many records a plan may take from a source. Only [`limit`] decides that, from three estimates:
+//! How many records a plan may take from a source. Only [`limit`] decides that, from four estimates:
 //!
 //! - `ramp` fits the batches of a backlog to the interval, so that a crash costs little.
 //! - `capacity` is what the pipeline manages at all, in time and in memory.
+//! - `brief` is the capacity of a batch so short that requests hardly wait for it.
 //! - `rate` is what the program has asked for, with `backpressure`.
 
 pub(crate) mod capacity;
@@ -15,6 +16,8 @@ use millpond_connector::source::Replay;
 pub(crate) struct Estimates {
     pub(crate) ramp: u64,
     pub(crate) capacity: u64,
+    /// Set if requests wait for the records of this source, and further batches can take the rest at once.
+    pub(crate) brief: Option<u64>,
     /// The records that the rate of this source allows, if it has one.
     pub(crate) rate: Option<u64>,
     /// The program has set rates, which receivers keep by themselves.
@@ -35,21 +38,30 @@ pub(crate) fn limit(replay: Replay, of: Estimates) -> Option<u64> {
     };
     // The rows of a table must not fall behind the records that are joined with them.
     let capacity = (can_wait && !of.feeds_table && of.capacity < u32::MAX.into()).then_some(of.capacity);
-    [rate, ramp, capacity].into_iter().flatten().min()
+    let brief = of.brief.filter(|_| can_wait && !of.feeds_table && !of.is_stopping);
+    [rate, ramp, capacity, brief].into_iter().flatten().min()
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
 
-    const OF: Estimates =
-        Estimates { ramp: 20, capacity: 30, rate: None, has_rates: false, feeds_table: false, is_stopping: false };
+    const OF: Estimates = Estimates {
+        ramp: 20,
+        capacity: 30,
+        brief: None,
+        rate: None,
+        has_rates: false,
+        feeds_table: false,
+        is_stopping: false,
+    };
 
     #[test]
     fn the_lowest_estimate_that_applies_is_the_limit() {
         assert_eq!(limit(Replay::ByPosition, OF), Some(20));
         assert_eq!(limit(Replay::ByPosition, Estimates { rate: Some(10), ..OF }), Some(10));
         assert_eq!(limit(Replay::FromLog, OF), Some(30));
+        assert_eq!(limit(Replay::FromLog, Estimates { brief: Some(5), ..OF }), Some(5));
         assert_eq!(limit(Replay::None, OF), None);
     }
 

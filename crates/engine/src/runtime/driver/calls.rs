@@ -7,6 +7,7 @@ use std::time::{Duration, Instant};
 
 use millpond_connector::error::{Error, Result};
 use millpond_connector::guard::{self, Place};
+use millpond_connector::log::BatchPlan;
 use millpond_connector::source::Replay;
 use millpond_connector::time::BatchTime;
 
@@ -28,6 +29,8 @@ pub(super) struct CallDriver {
     after_commit: Vec<Arc<dyn AfterCommit>>,
     /// The state that a handler may read as soon as it has its answer.
     readable: Vec<Readable>,
+    /// The sources whose records are answered.
+    requests: Vec<Arc<str>>,
     /// The answers of a batch that has no seal yet. If the batch fails, its next attempt gets them.
     pub(super) unlogged: BTreeMap<BatchTime, Answers>,
     /// The newest batch that a subscriber may have seen.
@@ -54,7 +57,8 @@ impl CallDriver {
         CallDriver {
             outside,
             after_commit,
-            readable: if parts.calls.has_answers { parts.state.readable.clone() } else { Vec::new() },
+            readable: if parts.calls.requests.is_empty() { Vec::new() } else { parts.state.readable.clone() },
+            requests: parts.calls.requests.clone(),
             unlogged: BTreeMap::new(),
             published: BatchTime::default(),
             given: BatchTime::default(),
@@ -84,6 +88,12 @@ impl CallDriver {
     /// What the operators drop has types of the user.
     pub(super) fn each(&self, work: impl Fn(&dyn AfterCommit)) {
         self.after_commit.iter().for_each(|part| guard::call_or_log(Place::Drop, "a record", || work(&**part)));
+    }
+
+    /// Returns the sources of which a plan has requests.
+    pub(super) fn requests_in(&self, plan: &BatchPlan) -> Vec<Arc<str>> {
+        let has_records = |name: &&Arc<str>| plan.sources.iter().any(|of| *of.source == ***name && of.plan.records > 0);
+        self.requests.iter().filter(has_records).cloned().collect()
     }
 
     pub(super) fn open_calls(&self) -> impl Iterator<Item = OpenCalls> {

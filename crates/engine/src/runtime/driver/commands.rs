@@ -59,6 +59,7 @@ impl Driver {
     }
 
     fn plan(&mut self, time: BatchTime, until: BatchTime) -> Result<Event> {
+        self.inputs.requests.iter().for_each(|requests| requests.bell.clear());
         if self.is_idle(until)? {
             return Ok(Event::Idle);
         }
@@ -91,7 +92,7 @@ impl Driver {
         };
         millpond_connector::failpoints::reach("plan-synced");
         self.inputs.planned(&plan);
-        self.idleness.planned(&plan, self.clock.now());
+        self.idleness.planned(&plan, self.inputs.hurried_requests().is_some(), self.clock.now());
         self.bound_orders(plan.last);
         self.turn.planned(plan.records(), || self.inputs.backlog_records(), self.clock.now());
         self.reporting.planned(&plan, self.clock.now_ms());
@@ -124,10 +125,11 @@ impl Driver {
         let looks_ahead = self.idleness.may_sleep && plan.records() == 0;
         let is_range = times.first < times.last && !legacy.batches.computes_all_missed;
         // An outcome may be logged for any batch of the range.
-        let may_skip = self.idleness.may_sleep && is_range && self.answers(batch).0.is_empty();
+        let may_skip = self.idleness.may_skip && is_range && self.answers(batch).0.is_empty();
         Ok(Job {
             incarnation,
             records: plan.records(),
+            requests: if is_trial || is_fixed { Vec::new() } else { self.calls.requests_in(plan) },
             store,
             times,
             elapsed_ms,
@@ -179,6 +181,7 @@ impl Driver {
                     let allowed =
                         self.turn.time(reported.waits.slowdown()).unwrap_or(self.settings.batch_interval + queued);
                     self.inputs.ramp.computed(plan.records(), took + unread, allowed);
+                    self.inputs.requests.iter_mut().for_each(|requests| requests.computed(plan, took));
                     if let Some(capacity) = &mut self.inputs.capacity {
                         let answers = self
                             .calls
@@ -288,13 +291,9 @@ impl Driver {
         }
         self.reporting.committed(batch, plans, self.clock.now_ms());
         self.tell_role(role::Event::Committed(batch));
-        let records = self
-            .journal
-            .plans
-            .after(self.machine.committed)
-            .take_while(|plan| plan.last <= batch)
-            .map(largest_input)
-            .sum();
+        let plans = || self.journal.plans.after(self.machine.committed).take_while(|plan| plan.last <= batch);
+        let records = plans().map(largest_input).sum();
+        self.inputs.requests.iter_mut().for_each(|requests| requests.written(plans(), busy));
         self.resources.control.lock().has_continued |= records > 0;
         self.inputs.capacity.iter_mut().for_each(|capacity| capacity.written(records, busy));
         self.inputs.release(batch);

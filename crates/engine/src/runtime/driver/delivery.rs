@@ -13,8 +13,8 @@ use millpond_connector::time::BatchTime;
 
 use super::Driver;
 use super::admin::listed;
-use super::search::REASON_CHARS;
 use crate::protocol::admin::{GivenOrder, Order};
+use crate::protocol::search::REASON_CHARS;
 use crate::runtime::sinks::commit_queue::Order as ToSinks;
 use crate::storage::results::{Sealed, Section};
 

@@ -55,7 +55,7 @@ impl Driver {
                 .find(|last| *last > self.machine.committed)
                 .unwrap_or(batch);
             // The record may be in any batch of a shared commit.
-            let is_shared = first < batch && self.machine.singly_until < batch && self.allowance(first).is_some();
+            let is_shared = first < batch && self.machine.singly_until < batch && self.may_leave_out(first);
             self.machine.singly_until = self.machine.singly_until.max(batch);
             if is_shared || self.suspects(Suspect { batch, is_refused: true }) {
                 return self.postpone(first, error);

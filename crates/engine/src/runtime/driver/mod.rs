@@ -209,6 +209,7 @@ impl Driver {
             self.barriers.due,
             self.calls_due(now),
             self.backlog_due(now),
+            self.request_due(),
             self.clock.runtime.has_threads().then(|| now + SAMPLE_LIMIT),
         ]
         .into_iter()

@@ -16,12 +16,16 @@ use millpond_connector::time::BatchTime;
 
 /// Minimum time between the batches of a backlog, unless the interval is shorter.
 const BACKLOG_GAP: Duration = Duration::from_millis(100);
+/// The same in a program with requests, whose batches are short. Batch times are whole milliseconds.
+const BRIEF_GAP: Duration = Duration::from_millis(1);
 /// The end of a shorter silence is not logged.
 const NOTABLE_SILENCE: Duration = Duration::from_millis(100);
 
 #[derive(Default)]
 pub(super) struct Idleness {
     pub(super) may_sleep: bool,
+    /// Of missed batches, only those for which an operator is due have to be computed.
+    pub(super) may_skip: bool,
     may_hurry: bool,
     has_schedules: bool,
     /// When an operator needs its next batch; 0 if that is unknown.
@@ -36,14 +40,20 @@ impl Idleness {
     pub(super) fn of(batch_needs: &BatchNeeds) -> Self {
         Idleness {
             may_sleep: !batch_needs.sees_empty,
+            may_skip: !batch_needs.sees_empty,
             may_hurry: !batch_needs.is_regular,
             has_schedules: !batch_needs.schedules.is_empty(),
             ..Idleness::default()
         }
     }
 
-    pub(super) fn planned(&mut self, plan: &BatchPlan, now: Instant) {
-        (self.look_at, self.owes_offsets) = (Some(now + BACKLOG_GAP), false);
+    /// Plans every batch. A test can still let a month pass at once.
+    pub(super) fn regular(self, may_skip: bool) -> Self {
+        Idleness { may_skip: self.may_skip && may_skip, ..Idleness::default() }
+    }
+
+    pub(super) fn planned(&mut self, plan: &BatchPlan, is_brief: bool, now: Instant) {
+        (self.look_at, self.owes_offsets) = (Some(now + if is_brief { BRIEF_GAP } else { BACKLOG_GAP }), false);
         if self.has_schedules && plan.records() > 0 {
             self.due_ms = 0;
         }
@@ -128,6 +138,12 @@ impl Driver {
         looks.then(|| self.idleness.look_at.unwrap_or(now))
     }
 
+    /// Returns when a waiting request gets its batch: as soon as the clock has passed the last one.
+    pub(super) fn request_due(&self) -> Option<Instant> {
+        let is_next = self.inputs.have_waiting_request() && self.machine.has_room() && !self.machine.is_held;
+        self.clock.due(Some(self.machine.planned.as_ms() + 1)).filter(|_| is_next && !self.plan_waits())
+    }
+
     /// Keeps a stop from running ahead of the clock with the batches that only the engine's limits make necessary.
     pub(super) fn stop_pace(&self) -> StopPace {
         let is_limited = || self.inputs.limit_a_stop() || self.calls.open_calls().any(|calls| calls.needs_batch);
@@ -139,6 +155,11 @@ impl Driver {
     }
 
     pub(super) fn hurry(&mut self) -> Flow {
+        let may_hurry = self.inputs.requests.is_some() && self.may_plan_between();
+        self.inputs.requests.iter_mut().for_each(|requests| requests.may_hurry = may_hurry);
+        if self.request_due().is_some() {
+            return self.handle(Event::Backlog(self.clock.now_ms()));
+        }
         let now = self.clock.now();
         if self.backlog_due(now).is_none_or(|due| now < due) {
             return Flow::Continue(());

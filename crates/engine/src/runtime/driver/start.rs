@@ -28,6 +28,7 @@ use crate::runtime::pacing::fair_scheduling::Turn;
 use crate::runtime::sinks::Outputs;
 use crate::runtime::sources::Inputs;
 use crate::runtime::sources::arrivals::ArrivalTimes;
+use crate::runtime::sources::requests::Requests;
 use crate::runtime::state::ProgramState;
 use crate::runtime::state::questions::Questions;
 use crate::runtime::state::workers::BatchRunner;
@@ -91,7 +92,8 @@ impl Opened {
 
         // The tasks of a cluster report to each other in every batch, and a test with a manual clock expects each one.
         let is_regular = resources.storage.is_some() || clock.until(clock.now_ms()).is_none();
-        let idleness = if is_regular { Idleness::default() } else { Idleness::of(&parts.graph.batch_needs) };
+        let idleness = Idleness::of(&parts.graph.batch_needs);
+        let idleness = if is_regular { idleness.regular(resources.storage.is_none()) } else { idleness };
         let goes_by_time = parts.graph.needs_every_batch || !parts.graph.batch_needs.schedules.is_empty();
         let reporter = mailbox.reporter("commits");
         let at_work = status.read().sink_at_work.clone();
@@ -112,6 +114,7 @@ impl Opened {
         let alone = |place| {
             Alone::start(place, &runtime, &directory, &journal, &parts, mailbox.reporter("uploads checkpoints"))
         };
+        let questions = Questions::new(self.store_log.as_ref().map(|log| log.lease()));
         let alone = resources.store.clone().zip(self.store_log).map(alone).transpose()?;
         let state = ProgramState::start(&mut parts, runner, directory, manifest, &runtime, &mailbox)?;
         let mut inputs = Inputs::new(&mut parts, &settings, &journal.plans, manifest, saved_records);
@@ -122,6 +125,7 @@ impl Opened {
         let planned = journal.planned();
         let arrivals = ArrivalTimes::new(clock.clone(), settings.interval_ms(), &mut journal.plans, planned);
         let clock = BatchClock::new(runtime, clock);
+        inputs.requests = Requests::of(&parts, &mailbox).filter(|_| !is_regular);
         inputs.capacity.take_if(|_| clock.is_manual);
         inputs.arrivals = ((goes_by_time || inputs.notes_spans) && !clock.is_manual).then(|| Arc::new(arrivals));
         inputs.at_work = status.read().source_at_work.clone();
@@ -162,7 +166,7 @@ impl Opened {
             reporting: Reporting::new(status, observer, bus),
             samples: Samples::default(),
             memory,
-            questions: Questions::default(),
+            questions,
             start_took: Duration::ZERO,
             rest_ends: None,
             replay: Replay::default(),

@@ -115,7 +115,10 @@ impl Driver {
         self.state.open_operators(&self.settings.renamed)?;
         self.state.set_limit(self.settings.limits.state);
         self.calls.outside.signals.watch.set_interrupted(false);
-        self.try_batches(|batch| applied < batch && batch <= committed, self.clock.now() + super::search::LIMIT)?;
+        self.try_batches(
+            |batch| applied < batch && batch <= committed,
+            self.clock.now() + crate::protocol::search::LIMIT,
+        )?;
         self.state.show(committed);
         Ok(())
     }

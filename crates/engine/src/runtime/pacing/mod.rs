@@ -3,4 +3,5 @@
 
 pub(crate) mod alarm;
 pub(crate) mod batch_clock;
+pub(crate) mod bell;
 pub(crate) mod fair_scheduling;

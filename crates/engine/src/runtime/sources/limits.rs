@@ -28,6 +28,7 @@ impl Inputs {
         let estimates = Estimates {
             ramp: self.ramp.records(limits.waiting_records),
             capacity: self.capacity(),
+            brief: self.brief_limit(source),
             rate: limits.observer.max_records(source),
             has_rates: self.has_rates,
             feeds_table: self.holds.feeds_table(source),

@@ -8,6 +8,7 @@ pub(crate) mod end_offsets;
 pub(crate) mod extent;
 pub(crate) mod holds;
 pub(crate) mod limits;
+pub(crate) mod requests;
 pub(crate) mod seek;
 
 use std::collections::BTreeMap;
@@ -59,6 +60,7 @@ pub(crate) struct Inputs {
     pub(crate) ramp: Ramp,
     /// `None` with a manual clock.
     pub(crate) capacity: Option<Capacity>,
+    pub(crate) requests: Option<requests::Requests>,
     /// `backpressure` sets the rate of receivers.
     has_rates: bool,
     pub(crate) at_work: AtWork,
@@ -156,6 +158,7 @@ impl Inputs {
             },
             ramp: Ramp::new(settings.batch_interval, saved_records).with_calls(in_flight, max_open),
             capacity: Some(Capacity::new(settings.batch_interval, proven, in_flight, settings.limits.batch())),
+            requests: None,
             arrivals: None,
             has_rates: settings.backpressure.is_some(),
             at_work: AtWork::default(),
@@ -209,6 +212,7 @@ impl Inputs {
                 self.unplanned.clone(),
             );
             blocks.arrivals = self.arrivals.clone().map(|arrivals| arrivals as _);
+            blocks.on_logged = self.requests.as_ref().and_then(|requests| requests.waker_for(source.name()));
             let start = SourceStart {
                 name: source.name().to_string(),
                 application: settings.application.clone(),

@@ -3,6 +3,7 @@
 
 pub(crate) mod accumulator_totals;
 pub(crate) mod checkpoint_writer;
+mod failed_requests;
 pub(crate) mod questions;
 pub(crate) mod workers;
 

@@ -2,16 +2,18 @@
 //! them has committed, so that an answer never contains more than readers of the output can see.
 
 use std::collections::VecDeque;
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use crate::storage::in_store::lease::Lease;
 use crate::threads::actor::Runtime;
-use millpond_connector::error::Result;
+use millpond_connector::error::{Error, ErrorKind, Result};
 use millpond_connector::guard::{self, Place};
 use millpond_connector::time::BatchTime;
 
 /// Fraction of a batch interval that reading may take between two batches.
 const SHARE: u32 = 20;
-/// Time between two looks at served state that was not shown yet.
+/// Time between two looks at served state that was not shown yet, or at a lease.
 const SERVED_RETRY: Duration = Duration::from_millis(20);
 
 /// A question about the state, without its types. If it is dropped, it is answered with an error.
@@ -71,6 +73,10 @@ impl Reading {
 /// The questions that are not answered yet.
 #[derive(Default)]
 pub(crate) struct Questions {
+    /// Set if another process can take over without stopping this one.
+    lease: Option<Arc<Lease>>,
+    /// Those that wait for its renewal.
+    unleased: Vec<Box<dyn Question>>,
     waiting: VecDeque<Box<dyn Question>>,
     /// Those that were read, with the batch before them.
     read: Vec<(BatchTime, Box<dyn Question>)>,
@@ -85,6 +91,10 @@ pub(crate) struct Questions {
 }
 
 impl Questions {
+    pub(crate) fn new(lease: Option<Arc<Lease>>) -> Self {
+        Questions { lease, ..Questions::default() }
+    }
+
     /// Takes the waiting questions, if they can be read now.
     pub(crate) fn begin_reading(&mut self, incarnation: u64, batch: BatchTime, interval: Duration) -> Option<Reading> {
         if self.waiting.is_empty() || self.is_reading || self.is_blocked {
@@ -96,10 +106,23 @@ impl Questions {
     }
 
     pub(crate) fn add(&mut self, question: Box<dyn Question>, now: Instant) {
-        self.retry_at = self.retry_at.or(question.is_served().then_some(now));
+        let is_leased = self.lease.as_ref().is_none_or(Lease::admits);
+        self.retry_at = self.retry_at.or((question.is_served() || !is_leased).then_some(now));
         let due = question.due();
         self.next_due = Some(self.next_due.map_or(due, |next| next.min(due)));
-        self.waiting.push_back(question);
+        if is_leased { self.waiting.push_back(question) } else { self.unleased.push(question) }
+    }
+
+    /// Lets the questions go on or fail whose lease was asked for.
+    fn look_at_lease(&mut self) {
+        let Some(lease) = self.lease.as_ref().filter(|_| !self.unleased.is_empty()) else { return };
+        if lease.admits() {
+            self.waiting.extend(self.unleased.drain(..));
+        } else if let Some(why) = lease.failure() {
+            for question in self.unleased.drain(..) {
+                end(|| question.answer(Err(Error::new(ErrorKind::Retry, why.clone()))));
+            }
+        }
     }
 
     /// Changed state has been written to the database.
@@ -128,7 +151,11 @@ impl Questions {
     }
 
     fn all(&self) -> impl Iterator<Item = &dyn Question> {
-        self.waiting.iter().chain(self.read.iter().map(|(_, question)| question)).map(|question| &**question)
+        self.waiting
+            .iter()
+            .chain(&self.unleased)
+            .chain(self.read.iter().map(|(_, question)| question))
+            .map(|question| &**question)
     }
 
     /// Returns when to look for overdue questions, at the latest.
@@ -137,17 +164,18 @@ impl Questions {
     }
 
     pub(crate) fn is_empty(&self) -> bool {
-        self.waiting.is_empty() && self.read.is_empty()
+        self.waiting.is_empty() && self.read.is_empty() && self.unleased.is_empty()
     }
 
     fn retry_served(&mut self, now: Instant) {
+        self.look_at_lease();
         for mut question in std::mem::take(&mut self.waiting) {
             match guard::call(Place::ReadState, || question.read_served()).and_then(|batch| batch).transpose() {
                 Some(outcome) => end(|| question.answer(outcome)),
                 None => self.waiting.push_back(question),
             }
         }
-        let is_needed = self.is_reading || self.all().any(|question| question.is_served());
+        let is_needed = self.is_reading || !self.unleased.is_empty() || self.all().any(|question| question.is_served());
         self.retry_at = is_needed.then(|| now + SERVED_RETRY);
     }
 
@@ -167,6 +195,7 @@ impl Questions {
             if question.due() <= now { due.push(question) } else { left.push_back(question) }
         }
         self.waiting = left;
+        due.extend(self.unleased.extract_if(.., |question| question.due() <= now));
         due.extend(self.read.extract_if(.., |(_, question)| question.due() <= now).map(|(_, question)| question));
         self.next_due = self.all().map(|question| question.due()).min();
         for question in due {

@@ -18,6 +18,7 @@ use crate::graph::run::BatchRun;
 use crate::graph::source::Input;
 use crate::observe::listen::{Bus, Event, OutputOperationInfo};
 use crate::observe::metrics::{Metrics, OperatorState};
+use crate::operators::calls::{AfterCommit, CallBook};
 use crate::operators::program::Program;
 use crate::protocol::BatchTimes;
 use crate::protocol::settings::{SHARDS, Settings};
@@ -61,6 +62,8 @@ pub(crate) struct Job {
     pub(crate) times: BatchTimes,
     pub(crate) elapsed_ms: u64,
     pub(crate) records: u64,
+    /// The sources of which it has requests, if one that fails may be left out.
+    pub(crate) requests: Vec<Arc<str>>,
     /// The driver wants to know when the operators are due.
     pub(crate) looks_ahead: bool,
     /// Of the missed batches, only those for which an operator is due have to be computed.
@@ -115,6 +118,13 @@ pub(crate) enum Computed {
     },
 }
 
+/// One computation of a batch.
+pub(super) struct Attempt {
+    /// An error comes with the number of times that its task was tried.
+    pub(super) outcome: Result<(), (u32, Error)>,
+    reported: Reported,
+}
+
 /// The parts of the graph and the settings that the compute thread needs.
 pub(crate) struct BatchRunner {
     before_outputs: Vec<Box<dyn Output>>,
@@ -124,6 +134,8 @@ pub(crate) struct BatchRunner {
     /// Maintenance of windows and tables, run after the outputs.
     upkeep: Vec<Box<dyn Output>>,
     joins: Vec<JoinedKeys>,
+    pub(super) outside: Arc<CallBook>,
+    pub(super) after_commit: Vec<Arc<dyn AfterCommit>>,
     executor: Arc<Executor>,
     zero: BatchTime,
     is_divided: bool,
@@ -176,6 +188,8 @@ impl BatchRunner {
                 .collect(),
             upkeep: std::mem::take(&mut parts.graph.upkeep),
             joins: std::mem::take(&mut parts.graph.joins),
+            outside: parts.calls.outside.clone(),
+            after_commit: parts.calls.after_commit.clone(),
             executor: Arc::new(executor),
             zero,
             is_divided: parts.graph.is_divided,
@@ -218,80 +232,80 @@ impl BatchRunner {
     }
 
     fn batch(&self, job: Job, listener_clock: Option<ListenerClock>, trial: Option<Trial>) -> Computed {
-        self.executor
-            .is_small
-            .store(job.records <= SMALL_RECORDS && self.interval_ms <= SMALL_INTERVAL_MS, Ordering::Relaxed);
-        let Job {
-            store,
-            times,
-            elapsed_ms,
-            looks_ahead,
-            may_skip,
-            is_fixed,
-            legacy,
-            incidents,
-            noted,
-            inputs,
-            empty,
-            targets,
-            result,
-            ..
-        } = job;
+        let Job { store, times, targets, .. } = &job;
+        let is_awaited = self.interval_ms <= SMALL_INTERVAL_MS || !job.requests.is_empty();
+        self.executor.is_small.store(job.records <= SMALL_RECORDS && is_awaited, Ordering::Relaxed);
         let span = tracing::info_span!("batch", time = %times.last);
         let _entered = span.enter();
-        let outputs = BatchOutputs { targets };
-        self.executor.reports.inherited.begin_batch(legacy);
-        self.accumulators.iter().for_each(Accumulator::begin_batch);
         // Each batch of the range reads the previous one's changes, so they must stay in memory. The range was
         // planned because they fitted, but the memory limit may have been lowered since.
-        store.hold_changes(self.is_several(times));
-        if let Some(result) = result {
-            store.log_changes(Arc::new(move |parts| result.add_changes(parts)));
-        }
-        self.executor.reports.on_failure(trial, &self.hidden);
-        // Dropping the batch's data can run user code too, so it happens inside.
-        let compute = || {
-            let incidents = Incidents::here();
-            incidents.keep(noted);
-            self.executor.reports.count_with(incidents);
-            // Listeners get one event for the whole range, with its last time.
-            let listener_clock = listener_clock.map(|listener_clock| (listener_clock, times.last));
-            caught(|| {
-                self.compute_missed(times, may_skip, &empty, &outputs)?;
-                self.compute_one(times.last, inputs, Some(elapsed_ms), &outputs, listener_clock)
-            })?;
-            // A replay cannot be refused, so only new batches are checked.
-            if !is_fixed {
-                self.accumulators.iter().try_for_each(Accumulator::check_strays)?;
-                self.joins.iter().try_for_each(JoinedKeys::check)?;
-                store.check_key_types()?;
+        store.hold_changes(self.is_several(*times));
+        let attempt = || {
+            if let Some(result) = job.result.clone() {
+                store.log_changes(Arc::new(move |parts| result.add_changes(parts)));
             }
-            Ok(())
+            self.attempt(&job, targets.clone(), listener_clock, trial)
         };
-        let (outcome, noted) = self.executor.reports.watch.during(times.last, || incidents.watch(compute));
+        let Attempt { outcome, mut reported } =
+            if job.requests.is_empty() { attempt() } else { self.without_failing_requests(&job, &attempt) };
         store.end_changes();
         store.computed(times.last.as_ms());
-        let mut reported = self.executor.reports.take();
-        reported.noted = noted;
-        reported.output_bytes = outputs.targets.iter().map(|target| target.largest_bytes()).max().unwrap_or(0);
-        self.metrics.tasks(reported.retries, reported.second_attempts);
-        match outcome {
+        reported.output_bytes = targets.iter().map(|target| target.largest_bytes()).max().unwrap_or(0);
+        let computed = match outcome {
             Ok(()) => Computed::Batch {
                 batch: times.last,
-                sent: outputs.targets.iter().map(|target| target.sent()).collect(),
+                sent: targets.iter().map(|target| target.sent()).collect(),
                 added: self.accumulators.iter().map(Accumulator::added).collect(),
                 over_limit: store.over_limit(),
                 unread: store.take_unread_time(),
                 reported: Box::new(reported),
-                state: self.state(&store),
-                due_ms: self.due_ms(times.last, looks_ahead),
+                state: self.state(store),
+                due_ms: self.due_ms(times.last, job.looks_ahead),
             },
-            Err(error) => {
-                // A function that failed outside a task, in for_each_rdd, was tried once.
-                let attempts = self.executor.failed_attempts.swap(0, Ordering::Relaxed).max(1);
-                Computed::Failed { batch: times.last, attempts, error }
+            Err((attempts, error)) => Computed::Failed { batch: times.last, attempts, error },
+        };
+        // The input can have types of the user.
+        guard::call_or_log(Place::Drop, "a record", || drop(job));
+        computed
+    }
+
+    pub(super) fn attempt(
+        &self,
+        job: &Job,
+        targets: Vec<Arc<OutputTarget>>,
+        listener_clock: Option<ListenerClock>,
+        trial: Option<Trial>,
+    ) -> Attempt {
+        let (outputs, times, reports) = (BatchOutputs { targets }, job.times, &self.executor.reports);
+        reports.inherited.begin_batch(job.legacy.clone());
+        self.accumulators.iter().for_each(Accumulator::begin_batch);
+        reports.on_failure(trial, &self.hidden);
+        // Dropping the batch's data can run user code too, so it happens inside.
+        let compute = || {
+            let incidents = Incidents::here();
+            incidents.keep(job.noted.clone());
+            reports.count_with(incidents);
+            // Listeners get one event for the whole range, with its last time.
+            let listener_clock = listener_clock.map(|listener_clock| (listener_clock, times.last));
+            caught(|| {
+                self.compute_missed(times, job.may_skip, &job.empty, &outputs)?;
+                self.compute_one(times.last, job.inputs.clone(), Some(job.elapsed_ms), &outputs, listener_clock)
+            })?;
+            // A replay cannot be refused, so only new batches are checked.
+            if !job.is_fixed {
+                self.accumulators.iter().try_for_each(Accumulator::check_strays)?;
+                self.joins.iter().try_for_each(JoinedKeys::check)?;
+                job.store.check_key_types()?;
             }
-        }
+            Ok(())
+        };
+        let (outcome, noted) = reports.watch.during(times.last, || job.incidents.watch(compute));
+        let mut reported = reports.take();
+        reported.noted = noted;
+        self.metrics.tasks(reported.retries, reported.second_attempts);
+        // A function that failed outside a task, in for_each_rdd, was tried once.
+        let attempts = || self.executor.failed_attempts.swap(0, Ordering::Relaxed).max(1);
+        Attempt { outcome: outcome.map_err(|error| (attempts(), error)), reported }
     }
 
     /// Returns the sizes of the operators' state if the last ones are a second old. No task is running.

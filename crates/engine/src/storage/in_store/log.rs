@@ -18,6 +18,7 @@ use millpond_connector::source::BlockId;
 use millpond_connector::{Backoff, controls, guard};
 
 use super::fence::{Listed, Objects, last, without_fences};
+use super::lease::Lease;
 use super::object::{self, Head, Placed, name_of};
 use crate::protocol::admin::GivenOrder;
 use crate::storage::checkpoints::{REQUESTS, make_empty};
@@ -39,6 +40,7 @@ struct Shared {
     objects: Objects,
     /// Has copies of the objects, so that a recovery needs no requests.
     cache: PathBuf,
+    lease: Arc<Lease>,
     state: Mutex<State>,
 }
 
@@ -73,8 +75,9 @@ impl StoreLog {
     pub(super) fn open(objects: Objects, listed: Listed, newest: Head, cache: PathBuf) -> Result<Self> {
         make_empty(&cache)?;
         let head = Head { span: newest.span.end..newest.span.end, void: Vec::new(), ..newest };
+        let lease = Lease::new(objects.clone(), last(&listed));
         let state = State { head, listed, ..State::default() };
-        let shared = Arc::new(Shared { objects, cache, state: Mutex::new(state) });
+        let shared = Arc::new(Shared { objects, cache, lease, state: Mutex::new(state) });
         let own = shared.clone();
         let worker = Worker::start(&shared.objects.runtime, "millpond-log".into(), move |()| {
             let panicked = |text| Err(Error::new(ErrorKind::Restart, format!("the store of the log panicked: {text}")));
@@ -128,6 +131,10 @@ impl StoreLog {
         skip_to(local.end().max(needed));
         local.close()?;
         self.write(Vec::new(), Duration::from_secs(300)).map(drop)
+    }
+
+    pub(crate) fn lease(&self) -> Arc<Lease> {
+        self.shared.lease.clone()
     }
 
     pub(crate) fn record(&self) -> TaskRecord {
@@ -227,7 +234,7 @@ impl Shared {
         let Some(end) = entries.last().map(|(at, _)| at + 1) else { return Ok(()) };
         let (void, number) = (std::mem::take(&mut state.head.void), last(&state.listed) + 1);
         let head = Head { span: state.head.span.start..end, void, ..state.head.clone() };
-        state.under_way_since = Some(self.objects.runtime.now());
+        let began = *state.under_way_since.insert(self.objects.runtime.now());
         drop(state);
         entries.retain(|(_, entry)| !entry.is_empty());
         let bytes = object::encode(&head, &entries);
@@ -236,6 +243,7 @@ impl Shared {
             self.acknowledge(end);
         }
         self.put(number, &bytes)?;
+        self.lease.confirm(began);
         self.lock().listed.insert(number, false);
         self.acknowledge(end);
         Ok(())

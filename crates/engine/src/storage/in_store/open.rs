@@ -61,11 +61,14 @@ impl<'a> Opening<'a> {
             self.try_sinks(&stored, parts)?;
         }
         let listed = self.objects.fence()?;
+        let fenced = self.objects.runtime.now();
         let mut head = self.objects.newest(&listed)?;
         let record = &mut head.record;
         self.check(record, local.as_ref())?;
         delete(&self.path.join(TRANSFER))?;
         let is_last_user = self.was_last_user(record);
+        // A process with this directory would still hold its lock.
+        let may_run = record.committed == BatchTime::default() && !is_last_user;
         match record.checkpoints.last().and_then(|name| batch_of(name)) {
             Some(uploaded) if is_last_user && local.as_ref().is_some_and(|local| local.batch >= uploaded) => {}
             Some(_) => {
@@ -79,6 +82,9 @@ impl<'a> Opening<'a> {
                 record.deployment = local.map(|local| local.deployment).unwrap_or_default();
                 head.span = 0..0;
             }
+        }
+        if may_run {
+            self.objects.outwait_lease(fenced)?;
         }
         // The former process may be deleting earlier checkpoints.
         record.checkpoints.drain(..record.checkpoints.len().saturating_sub(KEPT));
