@@ -40,7 +40,11 @@ impl PartitionedLog for Clicks {
         Ok(self.0.lock().unwrap().keys().cloned().collect())
     }
 
-    fn fetch(&mut self, partition: &str, from: i64, max: usize, _: Duration) -> millpond::Result<Vec<OwnedRecord>> {
+    fn fetch(&mut self, partition: &str, from: i64, max: usize, wait: Duration) -> millpond::Result<Vec<OwnedRecord>> {
+        // Dozens of idle readers that ask every millisecond would starve the tasks.
+        if self.ends(partition)?.end <= from {
+            std::thread::sleep(wait.min(Duration::from_millis(10)));
+        }
         let record =
             |(offset, click)| OwnedRecord { offset, value: serde_json::to_vec(click).ok(), ..OwnedRecord::default() };
         let clicks = self.0.lock().unwrap()[partition].clone();

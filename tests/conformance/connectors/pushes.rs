@@ -159,8 +159,11 @@ fn an_id_is_deleted_after_its_retention_and_downtime_does_not_let_a_repetition_t
     running.await_committed(BatchTime::from_ms(100_000), LIMIT).expect("it catches up");
     pusher.push_with_id_blocking("a", 4).and(pusher.push_with_id_blocking("a", 5)).expect("pushed");
     bench.tick(&running);
-    let ids = running.state::<String, u64>("in.ids").and_then(|ids| ids.get_many(["a", "b"]));
-    assert_eq!(*ids.expect("read"), [Some(161_000), None]);
+    let ids = running
+        .state::<String, millpond_engine::testing::RememberedId>("in.ids")
+        .and_then(|ids| ids.get_many(["a", "b"]));
+    let until_ms = Vec::from_iter(ids.expect("read").iter().map(|id| id.as_ref().map(|id| id.until_ms)));
+    assert_eq!(until_ms, [Some(161_000), None]);
     running.stop().expect("stopped");
     assert_eq!(bench.outputs::<u64>("out", 101).concat(), [1, 2, 4]);
 }

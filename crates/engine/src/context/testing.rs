@@ -20,6 +20,8 @@ use millpond_connector::source::{
 use millpond_connector::time::BatchTime;
 use std::task::Waker;
 
+pub use crate::operators::sources::repeated::First as RememberedId;
+
 /// Kind of the queue source, which is made for tests and is not replaced.
 const QUEUE: &str = "queue";
 

@@ -30,8 +30,9 @@ const NEVER_MS: u64 = 1 << 53;
 
 /// What is remembered of the first record with an id.
 #[derive(Clone, Default, Serialize, Deserialize)]
-pub(crate) struct First {
-    pub(crate) until_ms: u64,
+pub struct First {
+    /// Until when it is remembered.
+    pub until_ms: u64,
     /// Only requests have these two.
     pub(crate) digest: Option<RequestDigest>,
     pub(crate) failure: Option<String>,
