@@ -5,7 +5,7 @@ pub(in crate::codec) use crate::walk::names::{inside, is_decimal, is_unordered, 
 /// The beginnings of the names of visitors whose types are always written as they are read.
 const STANDARD: &[&str] = &["serde::", "serde_core::", "uuid::", "chrono::", "millpond_values::datum::"];
 /// The same for the rows of operators and views. These may also convert what they have read.
-const OURS: &[&str] = &["millpond_engine::stream::", "millpond_sql::views::"];
+const OURS: &[&str] = &["millpond_engine::operators::", "millpond_sql::views::"];
 
 /// Whether a type is the wrapper that serde puts around a field with `serialize_with`.
 pub(in crate::codec) fn is_written_by_function(name: &str) -> bool {
