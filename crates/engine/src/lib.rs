@@ -83,7 +83,7 @@ pub mod stream {
     pub use crate::operators::tables::{
         Difference, Grouped, LatestRows, MaterializedTable, RowsForEvents, Summand, VersionedTable,
     };
-    pub use crate::operators::{collections, event_time as event};
+    pub use crate::operators::{collections, entity, event_time as event};
 }
 
 /// What add-ons and language bindings need, and programs do not. It may change in any release.
@@ -103,6 +103,7 @@ pub mod extend {
     pub use crate::handles::watch::RunningCheckpoints;
     pub use crate::inspect::state::SavedStateRows;
     pub use crate::operators::calls::replies::RepliesByHand;
+    pub use crate::operators::entity::builder::InterpretedEntities;
     pub use crate::operators::event_time::EventPieces;
     pub use crate::operators::event_time::join::EventKeyForms;
     pub use crate::operators::event_time::screened::EventScreened;

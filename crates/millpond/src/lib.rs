@@ -92,8 +92,11 @@ pub mod event {
 
 /// A map, a sorted map or a list for each key, which can be larger than memory.
 pub mod collections {
-    pub use millpond_engine::stream::collections::{Collection, CollectionSize, List, Map, SortedMap};
+    pub use millpond_engine::stream::collections::{Collection, CollectionSize, Contents, List, Map, SortedMap};
 }
+
+pub use millpond_engine::entity;
+pub use millpond_engine::stream::entity;
 
 /// Reading the state of a running context.
 pub mod state {

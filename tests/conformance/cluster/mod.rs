@@ -2,6 +2,7 @@
 
 pub(crate) mod changed_programs;
 pub(crate) mod deployments;
+mod entities;
 pub(crate) mod event_time;
 pub(crate) mod faulty_store;
 pub(crate) mod log;

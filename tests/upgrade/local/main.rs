@@ -26,6 +26,7 @@ mod calendar;
 mod connectors;
 mod corrected;
 mod coverage;
+mod entities;
 mod existing;
 mod groups;
 mod json;

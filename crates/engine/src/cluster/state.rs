@@ -16,7 +16,7 @@ use super::running::RunningCluster;
 use crate::compute::rdd::{Key, Value};
 use crate::context::live_state::{TIMEOUT, TaskState, find_operator};
 use crate::graph::scope::Home;
-use crate::operators::collections::{Collection, CollectionSize, Reader};
+use crate::operators::collections::{Contents, Reader};
 use crate::threads::pending::Pending;
 use millpond_connector::cluster::{SHARDS, task_of_record_key, task_of_shard};
 use millpond_connector::codec;
@@ -218,9 +218,9 @@ impl<K: Key, V: Value> ClusterState<K, V> {
     }
 }
 
-impl<K: Key> ClusterState<K, CollectionSize> {
+impl<K: Key, V: Value> ClusterState<K, V> {
     /// Like `LiveState::read`. If another process has the key, the function gets a copy of the collection, which may have 32 MiB.
-    pub(crate) fn read<Q: Serialize + ?Sized, C: Collection, R: Send + 'static>(
+    pub(crate) fn read<Q: Serialize + ?Sized, C: Contents<Value = V>, R: Send + 'static>(
         &self,
         key: &Q,
         f: impl Fn(&mut C) -> R + Send + 'static,
@@ -237,7 +237,7 @@ impl<K: Key> ClusterState<K, CollectionSize> {
     }
 
     /// Like `read`, without blocking the thread.
-    pub(crate) async fn read_async<Q: Serialize + ?Sized, C: Collection, R: Send + 'static>(
+    pub(crate) async fn read_async<Q: Serialize + ?Sized, C: Contents<Value = V>, R: Send + 'static>(
         &self,
         key: &Q,
         f: impl Fn(&mut C) -> R + Send + 'static,
@@ -253,12 +253,12 @@ impl<K: Key> ClusterState<K, CollectionSize> {
         self.of_task(task)?.read_async(key, f).await
     }
 
-    fn read_from<C: Collection, R>(&self, task: u32, key: &KeyBytes, f: impl Fn(&mut C) -> R) -> Result<R> {
-        let reader = Reader::of(find_operator::<K, CollectionSize>(&self.operator, &self.running.0.tasks.readable)?.0)?;
+    fn read_from<C: Contents<Value = V>, R>(&self, task: u32, key: &KeyBytes, f: impl Fn(&mut C) -> R) -> Result<R> {
+        let reader = Reader::of(find_operator::<K, V>(&self.operator, &self.running.0.tasks.readable)?)?;
         let answer =
             self.ask(task, &Question::Entries { operator: self.operator.clone(), key: key.as_bytes().into() })?;
-        let entries = answer.values.iter().flatten().map(|entry| codec::Shaped::new(&answer.shape, entry));
-        guard::call(Place::ReadState, || reader.read_copy(entries, f))?
+        let entries = answer.values.iter().flatten().map(Vec::as_slice);
+        guard::call(Place::ReadState, || reader.read_copy(&answer.shape, entries, f))?
     }
 }
 

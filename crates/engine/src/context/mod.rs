@@ -193,7 +193,7 @@ pub(crate) fn described(
         refusals::prepare(storage, &mut parts)?;
     }
     let of_views = parts.graph.fingerprint.0.keys().filter_map(|name| of_view(name));
-    for (name, ending) in parts.state.companions.iter().map(|(name, ending)| (&**name, *ending)).chain(of_views) {
+    for (name, ending) in parts.state.companions.iter().map(|(name, ending)| (&**name, &**ending)).chain(of_views) {
         let former = settings.former_names(name).into_iter();
         settings.renamed.extend(former.map(|old| (old + ending, format!("{name}{ending}"))));
     }

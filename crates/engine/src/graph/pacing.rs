@@ -14,6 +14,8 @@ pub(crate) struct BatchNeeds {
     /// Each batch has to stand for one interval.
     pub(crate) is_regular: bool,
     pub(crate) schedules: Vec<NextDue>,
+    /// One of those makes it matter in which batch a record arrives.
+    pub(crate) follows_time: bool,
     /// One of those ends something by batch time, whether or not its input is held back.
     pub(crate) goes_by_arrival: bool,
 }
@@ -46,6 +48,12 @@ impl Graph<'_> {
     }
 
     pub(crate) fn schedule(&self, next_due: NextDue) {
+        self.with_parts(|parts| parts.batch_needs.follows_time = true);
+        self.wake(next_due);
+    }
+
+    /// Like [`schedule`](Self::schedule), for an operator that may never be due.
+    pub(crate) fn wake(&self, next_due: NextDue) {
         self.with_parts(|parts| parts.batch_needs.schedules.push(next_due));
     }
 }

@@ -11,7 +11,7 @@ use super::Either;
 use crate::cluster::ClusterState;
 use crate::compute::rdd::{Key, Value};
 use crate::context::live_state::{AsOf, Get, GetMany, Scan, TaskState};
-use crate::operators::collections::{Collection, CollectionSize};
+use crate::operators::collections::Contents;
 
 /// The committed state of an operator in a running context, from [`Running::state`](crate::Running::state).
 ///
@@ -175,17 +175,16 @@ impl<K: Key, V: Value> LiveState<K, V> {
             Either::Cluster(state) => state.owner_of(key),
         }
     }
-}
 
-impl<K: Key> LiveState<K, CollectionSize> {
-    /// Calls a function with the collection of a key, and returns its result once that state is committed. The function runs between
-    /// two batches, even if the operator is served, so the next one waits for it. Its changes are undone.
+    /// Calls a function with the collection or the [entity](crate::stream::entity) of a key, and returns its result once that state is committed. The function runs between
+    /// two batches, even if the operator is served, so the next one waits for it. Its changes are undone. An unknown key has empty
+    /// collections and the default value.
     ///
-    /// If another process of a cluster has the key, the function gets a copy of the collection, which may have 32 MiB.
+    /// If another process of a cluster has the key, the function gets a copy, which may have 32 MiB.
     ///
     /// # Errors
     ///
-    /// Those of [`get`](Self::get), a panic of the function, and another type of collection.
+    /// Those of [`get`](Self::get), a panic of the function, and another type of collection or entity.
     ///
     /// ```
     /// # use millpond::{collections::*, state::LiveState};
@@ -193,7 +192,7 @@ impl<K: Key> LiveState<K, CollectionSize> {
     /// carts.read("ann", |cart: &mut Map<String, u32>| cart.get("tea").copied())
     /// # }
     /// ```
-    pub fn read<Q: Serialize + ?Sized, C: Collection, R: Send + 'static>(
+    pub fn read<Q: Serialize + ?Sized, C: Contents<Value = V>, R: Send + 'static>(
         &self,
         key: &Q,
         f: impl Fn(&mut C) -> R + Send + 'static,
@@ -208,7 +207,7 @@ impl<K: Key> LiveState<K, CollectionSize> {
     ///
     /// # Errors
     ///
-    /// Those of [`get`](Self::get), a panic of the function, and another type of collection.
+    /// Those of [`get`](Self::get), a panic of the function, and another type of collection or entity.
     ///
     /// ```
     /// # use millpond::{collections::*, state::LiveState};
@@ -216,7 +215,7 @@ impl<K: Key> LiveState<K, CollectionSize> {
     /// carts.read_async("ann", |cart: &mut Map<String, u32>| cart.get("tea").copied()).await
     /// # }
     /// ```
-    pub async fn read_async<Q: Serialize + ?Sized, C: Collection, R: Send + 'static>(
+    pub async fn read_async<Q: Serialize + ?Sized, C: Contents<Value = V>, R: Send + 'static>(
         &self,
         key: &Q,
         f: impl Fn(&mut C) -> R + Send + 'static,

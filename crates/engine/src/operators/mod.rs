@@ -2,7 +2,8 @@
 //!
 //! - `sources` begins a stream, and `output` ends one.
 //! - `per_batch` needs no state: most of its operators are those of an `Rdd`.
-//! - `state` keeps a value for each key, and has what all operators with state share. `collections` keeps maps and lists.
+//! - `state` keeps a value for each key, and has what all operators with state share. `collections` keeps maps and lists,
+//!   and `entity` both.
 //! - `windows` go by the time of batches, and `event_time` by that of records.
 //! - `tables` keep the newest row of each key. `replacements` refuses to count such a row as a new fact.
 //! - `calls` deals with requests and other services, and `shuffle` moves records between the tasks of a cluster.
@@ -12,6 +13,7 @@
 
 pub(crate) mod calls;
 pub mod collections;
+pub mod entity;
 pub mod event_time;
 pub(crate) mod extend;
 pub(crate) mod output;

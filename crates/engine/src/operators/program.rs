@@ -14,8 +14,8 @@ use super::shuffle::receive::Shuffles;
 use super::sources::repeated::Repeated;
 use super::state::map_with_state::TimedInput;
 use super::state::{AnyOperator, Readable, Unread};
-use super::tables::Fill;
 use super::tables::loads::TableJoins;
+use super::tables::{Fill, Offered};
 use crate::graph::parts::GraphParts;
 use crate::graph::scope::Home;
 use crate::graph::stream::DStream;
@@ -41,7 +41,7 @@ pub(crate) struct StateParts {
     /// For each served stream: returns an output that computes it, if nothing else reads it.
     pub(crate) served: Vec<Unread>,
     /// Pairs of an operator's name and an ending. Together they name another operator, which is renamed with it.
-    pub(crate) companions: Vec<(String, &'static str)>,
+    pub(crate) companions: Vec<(String, String)>,
     /// The states that are the same in all tasks, and their sources.
     pub(crate) replicated: Vec<Arc<str>>,
     /// The sources that these states have outside of a cluster. No source of the program continues them.
@@ -60,6 +60,8 @@ pub(crate) struct StateParts {
 pub(crate) struct TableParts {
     pub(crate) joins: Vec<TableJoins>,
     pub(crate) fills: Vec<Arc<Fill>>,
+    /// The tables that entities can look up.
+    pub(crate) offered: Vec<Offered>,
     /// The sinks that mirror a table.
     pub(crate) mirrors: Vec<Arc<str>>,
     /// The schema versions of the tables that have migrations.

@@ -114,15 +114,15 @@ impl Model {
 }
 
 /// Runs batches, dying after every `crash_every`. Returns what each batch has put out.
-fn run(batches: &[Vec<Record>], crash_every: usize) -> Vec<Vec<Fired>> {
+fn run(batches: &[Vec<Record>], crash_every: usize, has_timeout: bool) -> Vec<Vec<Fired>> {
     let bench = Bench::new();
     let queue = queue_of(batches.to_vec());
     bench.tick_with_crashes(batches.len() as u64, crash_every as u64, || {
         bench.builder().checkpoint_interval(seconds(3)).open(|graph| {
             let steps = graph.source("in", source(&queue));
-            steps
-                .map_with_state("timers", |time, key: &String, step, state| on_step(time.as_ms(), key, step, state))
-                .timers()
+            let fired = steps
+                .map_with_state("timers", |time, key: &String, step, state| on_step(time.as_ms(), key, step, state));
+            if has_timeout { fired.timeout(seconds(3600)) } else { fired.timers() }
                 .sink("out", bench.collection.sink());
             Ok(())
         })
@@ -151,9 +151,10 @@ proptest! {
     fn timers_fire_like_those_of_a_model_whatever_is_set_cancelled_and_killed(
         batches in vec(vec(((0..9_u8).prop_map(|key| format!("key {key}")), step()), 0..6), 1..30),
         crash_every in prop_oneof![Just(1), Just(4), Just(usize::MAX)],
+        has_timeout: bool,
     ) {
         let mut model = Model::default();
-        for (number, (records, output)) in batches.iter().zip(run(&batches, crash_every)).enumerate() {
+        for (number, (records, output)) in batches.iter().zip(run(&batches, crash_every, has_timeout)).enumerate() {
             let expected = model.batch((number as u64 + 1) * 1000, records);
             prop_assert_eq!(by_key(&output), by_key(&expected), "batch {}", number + 1);
         }
@@ -161,7 +162,7 @@ proptest! {
 }
 
 #[test]
-fn timers_without_state_or_without_leave_are_errors() {
+fn timers_without_state_are_errors() {
     let refused = |with_timers: bool| {
         let bench = Bench::new();
         let queue = queue_of(vec![vec![("a".to_owned(), 1_u64)]]);
@@ -182,5 +183,27 @@ fn timers_without_state_or_without_leave_are_errors() {
         running.await_termination().expect_err("the batch fails").to_string()
     };
     assert!(refused(true).contains("Timers belong to the state"), "{}", refused(true));
-    assert!(refused(false).contains("add .timers()"), "{}", refused(false));
+    assert!(refused(false).contains("Timers belong to the state"), "{}", refused(false));
+}
+
+#[test]
+fn timers_need_no_modifier_and_outlast_a_timeout_that_comes_and_goes() {
+    let (bench, sets) = (Bench::new(), [2, 4, 6, 8].map(|seconds| ("a".to_owned(), seconds)));
+    let queue = queue_of(vec![sets.to_vec()]);
+    for (ticks, has_timeout) in [(3, false), (2, true), (2, false), (3, false)] {
+        let running = bench.start(|graph| {
+            let fired =
+                graph.source("in", source(&queue)).map_with_state("s", |time, _, after, state: &mut State<'_, ()>| {
+                    state.update(());
+                    after.into_iter().for_each(|after| state.set_timer(time + seconds(after)));
+                    state.timer_ms()
+                });
+            if has_timeout { fired.timeout(seconds(3600)) } else { fired }.sink("out", bench.collection.sink());
+            Ok(())
+        });
+        (0..ticks).for_each(|_| bench.tick(&running));
+        running.stop().expect("it stops");
+    }
+    let expected = (1..=10).map(|second| Vec::from_iter([3, 5, 7, 9].contains(&second).then_some(second * 1000)));
+    assert_eq!(bench.outputs::<u64>("out", 10), Vec::from_iter(expected));
 }

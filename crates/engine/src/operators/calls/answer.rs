@@ -63,7 +63,7 @@ impl<A: Value + Sync> DStream<'_, (String, A)> {
         let (name, node, memo) = (Arc::<str>::from(format!("{source}{ANSWERS}")), self.node(), graph.next_memo());
         graph.with_program(|parts| {
             parts.calls.requests.push(source.into());
-            parts.state.companions.push((source.to_string(), ANSWERS));
+            parts.state.companions.push((source.to_string(), ANSWERS.into()));
             parts.calls.after_commit.push(if is_shared {
                 Arc::new(Fetched(replies.clone(), source.into()))
             } else {

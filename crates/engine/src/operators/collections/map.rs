@@ -213,7 +213,7 @@ impl<E: Value, V: Value> Stored for Map<E, V> {
         self.pages.rows.is_readable() && self.rows.is_readable()
     }
 
-    fn commit(mut self) -> Result<()> {
+    fn commit(&mut self) -> Result<()> {
         self.pages.rows.commit_task()?;
         Ok(self.rows.commit_task()?)
     }

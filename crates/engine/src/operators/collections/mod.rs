@@ -6,6 +6,7 @@ mod operator;
 mod reads;
 mod relatives;
 mod sorted;
+mod tables;
 
 use std::sync::Arc;
 
@@ -15,20 +16,24 @@ use millpond_state::StateStore;
 use serde::{Deserialize, Serialize};
 
 use super::state::{AnyOperator, Entered, IsDropped, Item, KeyType, PageTable, Pages, Part, Types};
+use crate::compute::exec::Effect;
 use crate::compute::rdd::Value;
 use crate::graph::Graph;
 
 pub use list::List;
 pub use map::Map;
-pub(crate) use reads::Reader;
+pub use reads::{Collections, Contents};
+pub(crate) use reads::{Layout, Reader};
 pub(crate) use relatives::keep_best;
 pub use sorted::SortedMap;
+pub(crate) use tables::{Kind, Selected, Tables, Upkeep};
 
 /// What [`map_with_collection`](crate::graph::stream::DStream::map_with_collection) can keep for each key.
 ///
 /// Entries are read from the disk when they are needed, so even a look-up takes `&mut self`.
 #[expect(private_bounds, reason = "other crates cannot add collections")]
-pub trait Collection: Stored {}
+#[diagnostic::on_unimplemented(note = "only the first field of an entity is a value: move this one into it")]
+pub trait Collection: Stored + Contents<Value = CollectionSize> {}
 
 /// The state of a key with a collection, as [`Running::state`](crate::Running::state) shows it. A key without entries has none.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
@@ -77,7 +82,7 @@ pub(crate) trait Stored: Sized + 'static {
         self.pages().rows.is_readable()
     }
 
-    fn commit(mut self) -> Result<()> {
+    fn commit(&mut self) -> Result<()> {
         Ok(self.pages().rows.commit_task()?)
     }
 }
@@ -129,18 +134,30 @@ fn detached_tree<T: Item>(store: &StateStore) -> Result<Pages<T>> {
     table.lock(0, reads::READ_TIME)
 }
 
-/// Empties the collections of a partition that an order names, and returns their keys.
-pub(crate) fn sweep(mut collections: impl Stored, is_dropped: IsDropped<'_>) -> Result<Vec<Vec<u8>>> {
+/// Empties the collections of a partition that an order names.
+pub(crate) fn sweep(mut collections: impl Stored, is_dropped: IsDropped<'_>) -> Result<()> {
     let keys = collections.pages().owners(&mut |key| is_dropped(key, &|| None))?;
     for key in &keys {
         collections.pages().select(key);
         clear(&mut collections);
     }
-    collections.commit().map(|()| keys)
+    collections.commit()
 }
 
 fn clear(collection: &mut impl Stored) {
     while let Some(items) = collection.pages().take_front() {
         collection.forget(items);
     }
+}
+
+/// The changes of a partition's collections, which are kept if the task succeeds.
+pub(crate) struct Staged<C>(pub(crate) C);
+
+impl<C: Collection> Effect for Staged<C> {
+    fn keep(mut self: Box<Self>) -> Result<()> {
+        self.0.commit()
+    }
+
+    /// Dropping the rows rolls them back.
+    fn undo(self: Box<Self>) {}
 }

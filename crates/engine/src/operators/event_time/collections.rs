@@ -10,11 +10,11 @@ use millpond_connector::error::Result;
 use super::EventStream;
 use super::logic::{CallOf, Holds, Locked, Rules};
 use super::watermarks::END_MS;
+use crate::compute::exec::Task;
 use crate::compute::exec::blame::for_key;
-use crate::compute::exec::{Effect, Task};
 use crate::compute::rdd::{Key, Value};
 use crate::operators::calls::json;
-use crate::operators::collections::{Collection, Lock, sweep};
+use crate::operators::collections::{Collection, Lock, Staged, sweep};
 use crate::operators::state::{Part, Timeline, forgets};
 
 impl<'g, K: Key, V: Value> EventStream<'g, (K, V)> {
@@ -49,7 +49,7 @@ impl<'g, K: Key, V: Value> EventStream<'g, (K, V)> {
             &results.records.graph,
             name,
             Box::new(move |env, partition, is_dropped| {
-                sweep(lock.get().expect("it is set")(partition, env.batch)?, is_dropped).map(drop)
+                sweep(lock.get().expect("it is set")(partition, env.batch)?, is_dropped)
             }),
         );
         results.lates.iter().for_each(|lates| _ = lates.values.set(values.clone()));
@@ -64,22 +64,10 @@ struct WithCollection<K, C, I, F> {
     types: PhantomData<fn(K) -> I>,
 }
 
-/// The collections of a partition during a task.
-struct Open<C>(C);
-
-impl<C: Collection> Locked for Open<C> {
+impl<C: Collection> Locked for Staged<C> {
     fn stage(self: Box<Self>, task: &Task) {
         task.stage(*self);
     }
-}
-
-impl<C: Collection> Effect for Open<C> {
-    fn keep(self: Box<Self>) -> Result<()> {
-        self.0.commit()
-    }
-
-    /// Dropping the rows rolls them back.
-    fn undo(self: Box<Self>) {}
 }
 
 impl<K: Key, V: Value, C: Collection, I, F> Rules<V> for WithCollection<K, C, I, F>
@@ -113,7 +101,7 @@ where
     }
 
     fn lock(&self, partition: usize, task: &Task) -> Result<Option<Box<dyn Locked>>> {
-        Ok(Some(Box::new(Open(self.lock.get().expect("the graph is complete")(partition, task.batch)?))))
+        Ok(Some(Box::new(Staged(self.lock.get().expect("the graph is complete")(partition, task.batch)?))))
     }
 
     fn add(&self, (records, _): &mut Self::State, time_ms: u64, value: V, call: &mut CallOf<Self, V>) {
@@ -132,7 +120,7 @@ where
         call: &mut CallOf<Self, V>,
     ) -> Result<()> {
         let locked = call.locked.as_deref_mut().and_then(|locked| (locked as &mut dyn Any).downcast_mut());
-        let Open::<C>(collection) = locked.expect("the task has locked the collections");
+        let Staged::<C>(collection) = locked.expect("the task has locked the collections");
         collection.pages().select(key);
         let (encoded, key) = (key, codec::decode::<K>(key)?);
         Timeline::new(records, &mut call.first).drain(

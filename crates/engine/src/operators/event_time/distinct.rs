@@ -25,7 +25,7 @@ impl<'g, K: Key, V: Value> Revised<'g, K, V> {
         let (is_early, lateness_ms) = (triggers.is_early, triggers.lateness_ms);
         stream.allow_lateness(triggers.slack_ms());
         stream.records.graph.accumulates(name);
-        stream.records.graph.with_program(|parts| parts.state.companions.push((name.to_owned(), COUNTS)));
+        stream.records.graph.with_program(|parts| parts.state.companions.push((name.to_owned(), COUNTS.into())));
         let pairs = stream.map(|pair| (pair, ())).shuffle(&format!("{name}.pairs"));
         pairs.keyed(name, Firsts(triggers), 0).convert(|mut firsts| {
             firsts.trail.slacks.clear();

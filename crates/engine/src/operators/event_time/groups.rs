@@ -60,7 +60,7 @@ impl<'g, K: Key, V: Value> Windowed<'g, K, V> {
             groups.records.graph.add_parameter(name, "sessions", "with distinct values");
             return groups.convert(|groups| groups.map_values(|values| distinct(&values)));
         }
-        self.stream.records.graph.with_program(|parts| parts.state.companions.push((name.to_owned(), COUNTS)));
+        self.stream.records.graph.with_program(|parts| parts.state.companions.push((name.to_owned(), COUNTS.into())));
         let stream = self.stream.map(|pair| (pair, ())).shuffle(&format!("{name}.pairs"));
         Windowed { stream, extent: self.extent }.reduce(name, |(), ()| ()).convert(|pairs| {
             let ones = pairs.map(|(((key, _), window), ())| ((key, window), 1_u64)).shuffle(&format!("{name}.windows"));

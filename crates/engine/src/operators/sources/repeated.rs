@@ -86,7 +86,7 @@ impl Repeated {
         let ids = DStream::new(graph.clone(), source.clone(), Upstream::source(source.clone()), move |run| {
             Ok(Rdd::of_partitions(run.env.clone(), vec![arrivals(run)?.to_vec()]))
         });
-        graph.with_program(|parts| parts.state.companions.push((source.to_string(), ".ids")));
+        graph.with_program(|parts| parts.state.companions.push((source.to_string(), ".ids".into())));
         let repetitions = ids.in_scope(scope).map_with_clock(
             (&format!("{source}.ids"), &format!("retention {retention_ms} ms")),
             STEP_MS,

@@ -8,7 +8,7 @@ use millpond_state::Measure;
 
 use super::initial::Initial;
 use super::keyed::AnyKeyed;
-use super::{AnyOperator, ComputeOnce, Gathered, KeyedState, Opened, Readable, Snapshots, Timeouts};
+use super::{AnyOperator, ComputeOnce, Gathered, KeyType, KeyedState, Opened, Readable, Snapshots, Timeouts};
 use crate::compute::exec::Task;
 use crate::compute::rdd::{
     AnyExchange, AnyRdd, BoxChunk, Bucket, Compute, Key, Keyed, Rdd, RddEnv, Shuffled, Untyped, Value, box_chunk,
@@ -125,7 +125,12 @@ impl<K: Key, S: Value> KeyedState<K, S> {
 
     /// Adds rows of the engine's own. Their operator has further tables, so it must obey orders itself.
     pub(crate) fn add_rows(graph: &Graph<'_>, name: &Arc<str>, kind: &'static str) -> Arc<Self> {
-        Self::with_initial(name.clone(), kind, graph.key_type::<K>(name), None, Initial::refused()).add_to(graph, name)
+        Self::add_rows_of(graph, name, kind, graph.key_type::<K>(name))
+    }
+
+    /// Like [`add_rows`](Self::add_rows), with the keys of another operator.
+    pub(crate) fn add_rows_of(graph: &Graph<'_>, name: &Arc<str>, kind: &'static str, keys: Arc<KeyType>) -> Arc<Self> {
+        Self::with_initial(name.clone(), kind, keys, None, Initial::refused()).add_to(graph, name)
     }
 
     fn add_to(self: Arc<Self>, graph: &Graph<'_>, name: &Arc<str>) -> Arc<Self> {

@@ -59,6 +59,12 @@ fn of_states(keyed: Arc<AnyKeyed>, show_state: ShowState) -> Sweep {
             let is_dropped = is_dropped(key, &|| row.and_then(keyed.rows().1).and_then(show_state))?;
             if let Some(timers) = opened.timers.as_ref().filter(|_| is_dropped) {
                 drop_timers(timers, &keyed.timer_pages, env, partition, key)?;
+                keyed
+                    .beside
+                    .get()
+                    .into_iter()
+                    .flatten()
+                    .try_for_each(|trees| trees.clear(partition, env.batch, key))?;
             }
             Ok(is_dropped)
         })

@@ -6,11 +6,12 @@ use std::any::Any;
 use std::sync::{Arc, OnceLock, PoisonError, RwLock};
 
 use super::migrations::ToRow;
-use super::{Access, AnyOperator, KeyType, PageTable, Part, Stateful, States, Types};
+use super::{Access, AnyOperator, KeyType, PageTable, Part, Stateful, States, Trees, Types};
 use millpond_state::{AnySpec, Operator, Partition, StateStore, Untyped, ValueType};
 use serde::{Deserialize, Serialize};
 
 use super::initial::{GivenStates, Initial};
+use super::map_with_state::FOREVER_MS;
 use super::salts::Salts;
 use super::times::{Row, RunHeader, TimerRow, Times};
 use crate::compute::rdd::{Key, RddEnv, Value, unboxed};
@@ -42,8 +43,11 @@ pub(crate) struct Opened {
     pub(crate) states: States,
     pub(crate) timeout_ms: Option<u64>,
     pub(crate) times: Option<Operator<Row>>,
-    /// Set if the program uses timers.
+    /// Set if the operator can have timers.
     pub(crate) timers: Option<Operator<TimerRow>>,
+    /// Their schedule. It is `times`, unless a timeout has that.
+    timer_times: Option<Operator<Row>>,
+    has_initial: bool,
     salts: Arc<Salts>,
     /// Whether the state was empty when the store was opened.
     was_empty: bool,
@@ -85,23 +89,45 @@ impl Opened {
         }
     }
 
+    fn has_timers(&self) -> bool {
+        self.timers.as_ref().is_some_and(|timers| timers.keys() > 0)
+    }
+
+    /// Returns whether a batch needs the schedule of timers. Its header also says whether the initial states are stored.
+    pub(crate) fn uses_timers(&self) -> bool {
+        self.has_timers() || self.has_initial && self.timeout_ms.is_none()
+    }
+
+    /// Returns the schedules that can have deadlines, each with the timeout in its headers.
+    fn schedules(&self) -> impl Iterator<Item = (&Operator<Row>, u64)> {
+        let of_timers = self.timer_times.as_ref().filter(|_| self.uses_timers()).map(|times| (times, FOREVER_MS));
+        self.times.as_ref().zip(self.timeout_ms).into_iter().chain(of_timers)
+    }
+
     /// Returns whether it is known that no key of a partition is due in this batch.
-    pub(crate) fn has_nothing_due(&self, partition: usize, timeout_ms: Option<u64>, env: &RddEnv) -> bool {
-        self.times.as_ref().is_none_or(|times| Times::earliest_ms(times, partition, timeout_ms) >= env.batch.as_ms())
+    pub(crate) fn has_nothing_due(&self, partition: usize, env: &RddEnv) -> bool {
+        let is_later = |times, timeout_ms| Times::earliest_ms(times, partition, timeout_ms) >= env.batch.as_ms();
+        match self.timers {
+            Some(_) => self.schedules().all(|(times, timeout_ms)| is_later(times, Some(timeout_ms))),
+            None => self.times.as_ref().is_none_or(|times| is_later(times, None)),
+        }
     }
 
     /// Locks the additional rows of a partition. Always lock them after the state itself.
     pub(crate) fn times(&self, partition: usize, env: &RddEnv) -> Result<Option<(Times, Resumed)>> {
-        let Some(operator) = &self.times else { return Ok(None) };
-        let (times, noted) = Times::of(operator, &self.salts, partition, env)?;
-        Ok(Some((
-            times,
-            match noted {
-                Some(begun) => Resumed::Before(begun),
-                None if self.was_empty => Resumed::Now,
-                None => Resumed::Unnoted,
-            },
-        )))
+        self.times.as_ref().map(|times| self.lock(times, partition, env)).transpose()
+    }
+
+    /// Locks the timers of a partition with their schedule, after the state itself.
+    pub(crate) fn timers(&self, partition: usize, env: &RddEnv) -> Result<(Times, Resumed, Partition<TimerRow>)> {
+        let (times, timers) = self.timer_times.as_ref().zip(self.timers.as_ref()).expect("the operator has timers");
+        let (times, began) = self.lock(times, partition, env)?;
+        Ok((times, began, timers.partition(partition)))
+    }
+
+    fn lock(&self, times: &Operator<Row>, partition: usize, env: &RddEnv) -> Result<(Times, Resumed)> {
+        let (times, noted) = Times::of(times, &self.salts, partition, env)?;
+        Ok((times, noted.map_or(if self.was_empty { Resumed::Now } else { Resumed::Unnoted }, Resumed::Before)))
     }
 }
 
@@ -133,19 +159,25 @@ impl<K, S> std::ops::Deref for KeyedState<K, S> {
 pub(crate) struct AnyKeyed {
     of: ValueType,
     set_keys: fn(&mut AnySpec),
-    name: Arc<str>,
+    pub(crate) name: Arc<str>,
     kind: &'static str,
+    /// Set if the operator can have a timeout and timers.
     timeouts: Option<Timeouts>,
     times: Arc<Stateful<Row>>,
     timers: Arc<Stateful<TimerRow>>,
     pub(crate) timer_pages: Arc<PageTable<u64>>,
-    has_timers: OnceLock<()>,
+    /// The schedule of the timers, if `times` is that of a timeout.
+    timer_times: Arc<Stateful<Row>>,
+    /// The program has said that there will be deadlines, so each plan has their clock.
+    pub(super) expects_deadlines: OnceLock<()>,
     salts: Arc<Salts>,
     pub(crate) types: Types,
     pub(super) timeout_ms: OnceLock<u64>,
     /// Memos of the batch's output and of its snapshots, if snapshots are used.
     pub(crate) snapshots: OnceLock<(usize, usize)>,
     pub(crate) access: Arc<Access>,
+    /// The collections that go with the state of a key.
+    pub(crate) beside: OnceLock<Vec<Arc<dyn Trees>>>,
     pub(super) open: RwLock<Option<Opened>>,
 }
 
@@ -222,17 +254,19 @@ impl AnyKeyed {
             of,
             set_keys,
             timer_pages: PageTable::overflow(timers.name(), None),
+            timer_times: Stateful::schedule(format!("{name}{TIMERS}{TIMES}"), "times"),
             name,
             kind,
             timeouts,
             times,
             timers,
-            has_timers: OnceLock::new(),
+            expects_deadlines: OnceLock::new(),
             salts: Arc::default(),
             types,
             timeout_ms: OnceLock::new(),
             snapshots: OnceLock::new(),
             access: Arc::default(),
+            beside: OnceLock::new(),
             open: RwLock::default(),
         })
     }
@@ -248,12 +282,28 @@ impl AnyKeyed {
         self.timeout_ms.get().and(self.timeouts).map_or((self.of, |row| Some(row)), |timed| (timed.of, timed.state))
     }
 
+    /// Returns whether the operator has a deadline, or is known to get some.
+    pub(super) fn has_deadlines(&self) -> bool {
+        let open = self.open.read().unwrap_or_else(PoisonError::into_inner);
+        self.expects_deadlines.get().is_some() || open.as_ref().is_some_and(Opened::has_timers)
+    }
+
+    /// Returns when its next timer or timeout can be due.
+    pub(super) fn due_ms(&self, env: &RddEnv) -> Result<u64> {
+        let opened = self.opened()?;
+        opened
+            .schedules()
+            .try_fold(u64::MAX, |due_ms, (times, _)| Ok(due_ms.min(Times::due_ms(times, &self.salts, env)?)))
+    }
+
     fn tables(&self) -> Vec<&str> {
-        match (self.has_timers.get(), self.timeout_ms.get()) {
-            (Some(()), _) => vec![&self.name, self.times.name(), self.timers.name(), self.timer_pages.name()],
-            (_, Some(_)) => vec![&self.name, self.times.name()],
-            _ => vec![&self.name],
-        }
+        let of_timers =
+            self.timeouts.iter().flat_map(|_| [self.times.name(), self.timers.name(), self.timer_pages.name()]);
+        [&*self.name]
+            .into_iter()
+            .chain(of_timers)
+            .chain(self.timeout_ms.get().map(|_| self.timer_times.name()))
+            .collect()
     }
 
     fn close(&self) {
@@ -261,26 +311,20 @@ impl AnyKeyed {
         self.times.close();
         self.timers.close();
         self.timer_pages.close();
+        self.timer_times.close();
     }
 
     fn set_timeout(&self, timeout_ms: u64) -> Result<(), String> {
         if self.timeouts.is_none() {
             return Err("it has no timeouts: only map_with_state has".into());
         }
-        if self.has_timers.get().is_some() {
-            return Err("it has timers: set one instead".into());
-        }
         self.timeout_ms.set(timeout_ms).map_err(|_| "it has a timeout already".to_owned())
     }
 
-    fn set_timers(&self) -> Result<(), String> {
-        if self.timeouts.is_none() {
-            return Err("it has no timers: only map_with_state has".into());
-        }
-        if self.timeout_ms.get().is_some() {
-            return Err("it has a timeout: set a timer instead".into());
-        }
-        self.has_timers.set(()).map_err(|()| "it has timers already".to_owned())
+    fn expect_deadlines(&self) -> Result<(), String> {
+        self.timeouts.ok_or("it has no timers: only map_with_state has")?;
+        self.expects_deadlines.get_or_init(|| ());
+        Ok(())
     }
 
     fn open_states(&self, store: &StateStore, kind: &str) -> Result<States> {
@@ -304,36 +348,33 @@ impl AnyKeyed {
     fn open_with(&self, store: &StateStore, has_initial: bool) -> Result<()> {
         let timed_kind = format!("{}{TIMED}", self.kind);
         self.types.dropped().clear();
-        let has_timers = self.has_timers.get().is_some();
-        let wants_times = self.timeout_ms.get().is_some() || has_timers || has_initial;
+        let (has_timers, timeout_ms) = (self.timeouts.is_some(), self.timeout_ms.get().copied());
         let stored = store.unopened_operators();
         let found = |name: &str| stored.iter().find(|record| record.name == name);
-        let kind = if self.timeout_ms.get().is_some() { &*timed_kind } else { self.kind };
-        // Migrated and rescued states have no entries. Without this, the first batch would assume that they do.
-        let migrates = found(&self.name).is_some_and(|record| {
-            record.keys > 0 && (record.kind != kind || self.timeout_ms.get().is_some() && self.types.has_rescue())
-        });
-        if found(self.times.name()).is_some() && (migrates || !wants_times) {
-            store.remove_operator(self.times.name())?;
-        }
-        let (states, timeout_ms) = (self.open_states(store, kind)?, self.timeout_ms.get().copied());
+        let kind = if timeout_ms.is_some() { &*timed_kind } else { self.kind };
         let was_empty = found(&self.name).is_none_or(|record| record.keys == 0);
-        let times = if wants_times {
-            self.times.open(store)?;
-            Some(self.times.operator()?)
-        } else {
-            None
-        };
-        let timers = if has_timers {
+        // Migrated and rescued states have no entries. Without this, the first batch would assume that they do. The header of an
+        // operator without states still says that it has had its initial ones.
+        let migrates = found(&self.name).is_some_and(|record| {
+            (!was_empty || !has_initial) && (record.kind != kind || timeout_ms.is_some() && self.types.has_rescue())
+        });
+        let wants_times = has_timers || has_initial;
+        let unwanted = [(&self.times, migrates || !wants_times), (&self.timer_times, timeout_ms.is_none())];
+        for (table, _) in unwanted.iter().filter(|(table, is_unwanted)| *is_unwanted && found(table.name()).is_some()) {
+            store.remove_operator(table.name())?;
+        }
+        let states = self.open_states(store, kind)?;
+        let open = |table: &Stateful<Row>| table.open(store).and_then(|()| table.operator());
+        let times = wants_times.then(|| open(&self.times)).transpose()?;
+        let (mut timers, mut timer_times) = (None, None);
+        if has_timers {
             self.timers.open(store)?;
             self.timer_pages.open(store)?;
-            Some(self.timers.operator()?)
-        } else {
-            let mut left = [self.timers.name(), self.timer_pages.name()].into_iter().filter_map(found);
-            left.try_for_each(|table| store.remove_operator(&table.name))?;
-            None
-        };
-        let opened = Opened { states, timeout_ms, times, timers, salts: self.salts.clone(), was_empty };
+            timers = Some(self.timers.operator()?);
+            timer_times = if timeout_ms.is_some() { Some(open(&self.timer_times)?) } else { times.clone() };
+        }
+        let salts = self.salts.clone();
+        let opened = Opened { states, timeout_ms, times, timers, timer_times, has_initial, salts, was_empty };
         *self.open.write().unwrap_or_else(PoisonError::into_inner) = Some(opened);
         Ok(())
     }
@@ -385,19 +426,15 @@ impl<K: Key, S: Value> AnyOperator for KeyedState<K, S> {
     }
 
     fn divide(&self, heritage: &super::Rescaled<'_>) -> Result<()> {
-        self.times.divide(heritage)
+        self.times.divide(heritage).and_then(|()| self.timer_times.divide(heritage))
     }
 
     fn set_timeout(&self, timeout_ms: u64) -> Result<(), String> {
         self.any.set_timeout(timeout_ms)
     }
 
-    fn set_timers(&self) -> Result<(), String> {
-        self.any.set_timers()
-    }
-
-    fn due_ms(&self, env: &RddEnv) -> Result<u64> {
-        Times::due_ms(&self.times.operator()?, &self.salts, env)
+    fn expect_deadlines(&self) -> Result<(), String> {
+        self.any.expect_deadlines()
     }
 
     fn give_initial(&self, states: GivenStates) -> Result<()> {

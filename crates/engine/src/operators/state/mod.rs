@@ -5,7 +5,7 @@
 //! count only if the task succeeds.
 //!
 //! - `batch` adds such an operator to a graph, and `keyed` is its state. `update` and `map_with_state` are built on both.
-//! - `by_batch` has one call for a whole batch, and `global` one value for a whole stream.
+//! - `by_batch` has one call for a whole batch, `distinct` drops duplicates, and `global` one value for a whole stream.
 //! - `migrations` and `schema` change stored types, `initial` gives first states, and `rescale` divides rows among new tasks.
 //! - `reads` and `snapshots` show the state, and `forget` drops a key.
 //! - `times`, `timeline` and `pages` are the further rows of a key: its deadlines, and sequences too long for one row.
@@ -13,6 +13,7 @@
 mod batch;
 pub(crate) mod by_batch;
 pub(crate) mod checkpoint;
+mod distinct;
 mod forget;
 pub(crate) mod global;
 mod initial;
@@ -40,7 +41,7 @@ use std::sync::{Arc, OnceLock, PoisonError, RwLock};
 use millpond_state::{AnySpec, Operator, Partition, StateStore, ValueType};
 
 use crate::compute::exec::Effect;
-use crate::compute::rdd::{Key, RddEnv, Value};
+use crate::compute::rdd::{Key, Value};
 use millpond_connector::codec::KeyCodec;
 use millpond_connector::error::{Error, ErrorKind, Result};
 
@@ -51,7 +52,7 @@ pub(crate) use crate::graph::key_types::KeyType;
 pub(crate) use batch::KeyedBatch;
 pub(crate) use forget::{FORGOTTEN, IsDropped, ShowKey, forgets, whole_rows};
 pub(crate) use initial::GivenStates;
-pub(crate) use keyed::{Held, KeyedState, Opened, Resumed, TIMED, Timed, Timeouts};
+pub(crate) use keyed::{AnyKeyed, Held, KeyedState, Opened, Resumed, TIMED, Timed, Timeouts};
 pub(crate) use look_up::{DUE_KEYS, find, for_each_due, for_each_looked_up, look_up, look_up_encoded};
 pub(crate) use migrations::{Part, Step, Types};
 pub(crate) use page_table::{PAGES, PageTable, Trees};
@@ -83,15 +84,10 @@ pub(crate) trait AnyOperator: Send + Sync {
     fn set_timeout(&self, _timeout_ms: u64) -> Result<(), String> {
         Err("it has no timeouts: only map_with_state has".into())
     }
-    /// Gives the operator timers. Returns the reason if it cannot have any.
-    fn set_timers(&self) -> Result<(), String> {
+    /// Notes that the operator will have timers or timeouts. Returns the reason if it cannot have any.
+    fn expect_deadlines(&self) -> Result<(), String> {
         Err("it has no timers: only map_with_state has".into())
     }
-    /// Returns when its next timer or timeout can be due.
-    fn due_ms(&self, _: &RddEnv) -> Result<u64> {
-        Ok(u64::MAX)
-    }
-
     /// Sets the initial state.
     fn give_initial(&self, _states: GivenStates) -> Result<()> {
         Err(Error::configuration("it keeps no state for each key"))
@@ -309,14 +305,13 @@ pub(crate) struct StagedState<V: Value> {
     pub(crate) state: Partition<V>,
     /// The additional rows, if any.
     pub(crate) times: Option<Times>,
-    pub(crate) timers: Option<Partition<TimerRow>>,
     pub(crate) once: ComputeOnce,
 }
 
 impl<V: Value> Effect for StagedState<V> {
     fn keep(mut self: Box<Self>) -> Result<()> {
         self.once.kept();
-        commit_additional(self.times.take(), self.timers.take())?;
+        self.times.take().map_or(Ok(()), |times| times.into_rows().commit_task())?;
         Ok(self.state.commit_task()?)
     }
 
@@ -324,16 +319,6 @@ impl<V: Value> Effect for StagedState<V> {
         // Dropping the additional rows rolls them back.
         self.state.rollback_task();
     }
-}
-
-fn commit_additional(times: Option<Times>, timers: Option<Partition<TimerRow>>) -> Result<()> {
-    if let Some(times) = times {
-        times.into_rows().commit_task()?;
-    }
-    if let Some(mut timers) = timers {
-        timers.commit_task()?;
-    }
-    Ok(())
 }
 
 impl<T: Item> Effect for Pages<T> {

@@ -39,13 +39,12 @@ pub(crate) trait ReadState<V>: Send + Sync {
 
 /// The tables of an operator's collections, without their type.
 pub(crate) trait AnyCollection: Any + Send + Sync {
-    fn type_name(&self) -> &'static str;
-
     /// Returns the text of the shape of an entry.
     fn shape(&self) -> &'static str;
 
     /// Passes the encoded entries of a key to `each`. Returns `None` if they cannot be read before the next write to the database.
-    fn entries(&self, key: &KeyBytes, each: &mut dyn FnMut(Vec<u8>) -> Result<()>) -> Result<Option<()>>;
+    fn entries(&self, of: &Readable, key: &KeyBytes, each: &mut dyn FnMut(Vec<u8>) -> Result<()>)
+    -> Result<Option<()>>;
 }
 
 /// The state of an operator in a checkpoint.
@@ -67,6 +66,7 @@ pub(crate) struct Readable {
     pub(crate) encoded: Arc<dyn ReadState<Vec<u8>>>,
     pub(crate) shape: fn() -> &'static str,
     pub(super) access: Arc<Access>,
+    pub(crate) collection: Option<Arc<dyn AnyCollection>>,
     /// The newest batch, in ms, that an answer by way of the driver has contained.
     pub(crate) answered: Arc<AtomicU64>,
 }
@@ -74,14 +74,6 @@ pub(crate) struct Readable {
 impl Readable {
     pub(crate) fn is_hidden(&self) -> bool {
         self.access.is_hidden.load(Ordering::Relaxed)
-    }
-
-    pub(crate) fn set_collection(&self, tables: Arc<dyn AnyCollection>) {
-        self.access.collection.get_or_init(|| tables);
-    }
-
-    pub(crate) fn collection(&self) -> Option<Arc<dyn AnyCollection>> {
-        self.access.collection.get().cloned()
     }
 
     /// Keeps tools from showing keys and values.
@@ -96,7 +88,6 @@ pub(crate) struct Access {
     is_served: AtomicBool,
     is_hidden: AtomicBool,
     declared_type: OnceLock<String>,
-    collection: OnceLock<Arc<dyn AnyCollection>>,
 }
 
 impl Access {
@@ -140,6 +131,7 @@ impl Readable {
             encoded,
             shape,
             access: access.clone(),
+            collection: None,
             answered: Arc::default(),
         }
     }

@@ -321,14 +321,12 @@ impl<K: Key, V: Send + 'static, S: Value, O: Send + 'static> Compute<(K, O)> for
         let mut groups = self.scratch.take();
         let (state, times) = self.update(partition, task, buckets, &mut groups, out)?;
         self.scratch.give_back(groups);
-        task.stage(StagedState { state, times, timers: None, once });
+        task.stage(StagedState { state, times, once });
         Ok(())
     }
 
     fn is_idle(&self, partition: usize) -> bool {
-        self.f.others.is_none()
-            && self.batch.is_idle()
-            && self.batch.opened.has_nothing_due(partition, None, &self.batch.env)
+        self.f.others.is_none() && self.batch.is_idle() && self.batch.opened.has_nothing_due(partition, &self.batch.env)
     }
 }
 

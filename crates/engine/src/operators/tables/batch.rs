@@ -306,7 +306,7 @@ impl<K: Key, R: Value> Stage for Write<K, R> {
                 Ok::<_, Error>(())
             })?;
         }
-        task.stage(StagedState { state, times: None, timers: None, once });
+        task.stage(StagedState { state, times: None, once });
         Ok(())
     }
 

@@ -139,7 +139,9 @@ impl<'g, K: Key, R: Value> MaterializedTable<'g, K, R> {
         let schema = self.schema_of(from);
         let schema = schema.map(|version| format!("schema {version} in ")).unwrap_or_default();
         self.place.graph.add_parameter(self.state_name(), TABLE, &format!("{kind} from {schema}`{from}`"));
-        self.place.graph.with_program(|parts| parts.state.companions.push((self.state_name().to_string(), GROUPS)));
+        self.place
+            .graph
+            .with_program(|parts| parts.state.companions.push((self.state_name().to_string(), GROUPS.into())));
         self
     }
 }

@@ -48,8 +48,29 @@ pub(super) fn to_tasks<'g, K: Key, R: Value>(
     edits: DStream<'g, Stamped<K, R>>,
     name: &str,
 ) -> DStream<'g, Stamped<K, R>> {
+    let route = |record: &Shuffled| match Wire::new().value(&record.value) {
+        Ok(TableEdit::<K, R>::RemoveOlder(_)) => Route::ToAll,
+        _ => Route::ByShard,
+    };
+    send(edits, name, false, route).in_scope(Scope::WholeKeys)
+}
+
+/// Sends each edit to every task.
+pub(super) fn to_all_tasks<'g, K: Key, R: Value>(
+    edits: DStream<'g, Stamped<K, R>>,
+    name: &str,
+) -> DStream<'g, Stamped<K, R>> {
+    send(edits, name, true, |_| Route::ToAll).in_scope(Scope::Own)
+}
+
+fn send<'g, K: Key, R: Value>(
+    edits: DStream<'g, Stamped<K, R>>,
+    name: &str,
+    is_for_all: bool,
+    route: fn(&Shuffled) -> Route,
+) -> DStream<'g, Stamped<K, R>> {
     let graph = edits.graph();
-    let Some(storage) = graph.cluster() else { return edits.in_scope(Scope::WholeKeys) };
+    let Some(storage) = graph.cluster() else { return edits };
     let name = &graph.first_name(name);
     let first_shards = first_shards(storage.task.count);
     let (wire, keys) = (Wire::new(), graph.key_type::<K>(name));
@@ -59,15 +80,13 @@ pub(super) fn to_tasks<'g, K: Key, R: Value>(
             let note = Some(stamp).filter(|stamp| stamp.time_ms.is_some());
             let mut send = |shard| wire.with_note(shard, note, edit, out);
             match edit {
-                TableEdit::Row { key, .. } => send(hash::shard_of(hash::hash_with(&keys.codec(), key)?, SHARDS) as u8),
-                TableEdit::RemoveOlder(_) => first_shards.iter().copied().try_for_each(send),
+                TableEdit::Row { key, .. } if !is_for_all => {
+                    send(hash::shard_of(hash::hash_with(&keys.codec(), key)?, SHARDS) as u8)
+                }
+                _ => first_shards.iter().copied().try_for_each(send),
             }
         },
     );
-    let route = |record: &Shuffled| match Wire::new().value(&record.value) {
-        Ok(TableEdit::<K, R>::RemoveOlder(_)) => Route::ToAll,
-        _ => Route::ByShard,
-    };
     edits
         .cast()
         .send(storage, name, storage.task.count, encode, route)
@@ -76,7 +95,6 @@ pub(super) fn to_tasks<'g, K: Key, R: Value>(
             wire.value(&record.value).map(|edit| (stamp.unwrap_or_default(), edit))
         })
         .screened(name)
-        .in_scope(Scope::WholeKeys)
 }
 
 /// Returns one shard of each task.

@@ -170,7 +170,7 @@ impl<'g, K: Key, R: Value> MaterializedTable<'g, K, R> {
                 foreign_key,
             );
         }
-        self.place.graph.with_program(|parts| parts.state.companions.push((name.to_owned(), ".index")));
+        self.place.graph.with_program(|parts| parts.state.companions.push((name.to_owned(), ".index".into())));
         // Either can have been dropped without the other.
         let [of_rows, of_index] = [name, &format!("{name}.index")].map(|name| first_batch(&self.place, name));
         let is_first: IsFirst = Arc::new(move |run| Ok(of_rows(run)? || of_index(run)?));

@@ -86,6 +86,11 @@ impl TableLoad {
         }
     }
 
+    /// Returns whether any task has reported.
+    pub(crate) fn has_reports(&self) -> bool {
+        self.known().newest.values().any(|report| !report.is_empty())
+    }
+
     pub(crate) fn is_awaited(&self) -> bool {
         self.known().is_awaited
     }

@@ -5,7 +5,7 @@
 //! - `times` says since when a row is valid, and `versioned` offers that to joins
 //! - `joins` makes a table of two others, `derived` of one, and `groups` of its groups, with `sums`
 //! - `fills` gives a new reader the existing rows
-//! - `readers` computes differences and joins from the state and the collected edits
+//! - `readers` computes differences and joins from the state and the collected edits, and `look_ups` single rows
 
 mod batch;
 pub(crate) mod derived;
@@ -15,6 +15,7 @@ mod groups;
 pub(crate) mod joins;
 pub(crate) mod keyed;
 pub(crate) mod loads;
+mod look_ups;
 mod readers;
 mod sums;
 mod times;
@@ -32,6 +33,8 @@ use self::fills::Share;
 pub(crate) use self::groups::GROUPS;
 pub use self::groups::Grouped;
 use self::loads::{TableJoins, TableLoad, Waiting};
+pub use self::look_ups::Lookup;
+pub(crate) use self::look_ups::{Offered, OpenTable};
 pub(crate) use self::readers::count_unmatched;
 use self::readers::{Differences, Joined};
 pub use self::sums::Summand;
@@ -108,7 +111,24 @@ impl<'g, C: TableChange<Row: Value>> DStream<'g, C> {
 impl<'g, K: Key, R: Value> MaterializedTable<'g, K, R> {
     /// Makes a table whose rows need not show their key, for the Python package.
     pub fn of_edits(name: &str, edits: DStream<'g, Stamped<K, R>>, patch: Patch<R>) -> Self {
-        let (graph, edits) = (edits.graph(), edits::to_tasks(edits, &format!("{name}.edits")));
+        Self::keeping(name, edits::to_tasks(edits, &format!("{name}.edits")), patch)
+    }
+
+    /// Notes that the table copies one of a source, with its name there if the source has several. The source decides the types of the
+    /// keys, and a new copy replaces all rows.
+    pub fn in_source(self, name: Option<String>) -> Self {
+        self.place.graph.with_program(|parts| {
+            parts.tables.joins[self.number].in_source = name;
+            parts.graph.take_keys_of_any_type(&parts.tables.joins[self.number].name);
+        });
+        self
+    }
+}
+
+impl<'g, K: Key, R: Value> MaterializedTable<'g, K, R> {
+    /// Makes a table of edits that have reached their task.
+    fn keeping(name: &str, edits: DStream<'g, Stamped<K, R>>, patch: Patch<R>) -> Self {
+        let graph = edits.graph();
         edits.needs_whole_keys(name);
         let name = graph.name(name, TABLE, "", &edits.upstream);
         let types = Types::new(graph.key_type::<K>(&name), Part::at::<Stored<R>>(&[]));
@@ -150,18 +170,6 @@ impl<'g, K: Key, R: Value> MaterializedTable<'g, K, R> {
         MaterializedTable { place: place.in_scope(Scope::WholeKeys), operator, number, has_generations: true }
     }
 
-    /// Notes that the table copies one of a source, with its name there if the source has several. The source decides the types of the
-    /// keys, and a new copy replaces all rows.
-    pub fn in_source(self, name: Option<String>) -> Self {
-        self.place.graph.with_program(|parts| {
-            parts.tables.joins[self.number].in_source = name;
-            parts.graph.take_keys_of_any_type(&parts.tables.joins[self.number].name);
-        });
-        self
-    }
-}
-
-impl<'g, K: Key, R: Value> MaterializedTable<'g, K, R> {
     /// Returns the rows that each batch has changed, once per key and in no particular order.
     ///
     /// A row is left out if its encoded bytes are the same after the batch as before. A second copy of the table therefore

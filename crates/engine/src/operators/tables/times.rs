@@ -176,12 +176,7 @@ impl StoredRemovals {
                 Ok::<_, Error>(())
             })?;
         }
-        task.stage(StagedState {
-            state,
-            times: None,
-            timers: None,
-            once: ComputeOnce::begin(&Arc::default(), "removals")?,
-        });
+        task.stage(StagedState { state, times: None, once: ComputeOnce::begin(&Arc::default(), "removals")? });
         Ok(())
     }
 }

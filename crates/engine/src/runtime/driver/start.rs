@@ -94,7 +94,7 @@ impl Opened {
         let is_regular = resources.storage.is_some() || clock.until(clock.now_ms()).is_none();
         let idleness = Idleness::of(&parts.graph.batch_needs);
         let idleness = if is_regular { idleness.regular(resources.storage.is_none()) } else { idleness };
-        let goes_by_time = parts.graph.needs_every_batch || !parts.graph.batch_needs.schedules.is_empty();
+        let goes_by_time = parts.graph.needs_every_batch || parts.graph.batch_needs.follows_time;
         let reporter = mailbox.reporter("commits");
         let at_work = status.read().sink_at_work.clone();
         let outputs = Outputs::start(&mut parts, manifest, &introduced, &runtime, &settings, reporter, &at_work)?;

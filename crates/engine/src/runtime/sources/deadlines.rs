@@ -20,6 +20,8 @@ const NOTABLE_BATCHES: u64 = 5;
 
 pub(crate) struct Deadlines {
     inputs: Vec<TimedInput>,
+    /// The inputs whose operators have had no deadline yet. Their sources are not asked.
+    unused: Vec<TimedInput>,
     /// By the number of the source.
     sources: BTreeMap<usize, Progress>,
     notable_ms: u64,
@@ -60,20 +62,30 @@ impl Progress {
 impl Deadlines {
     pub(super) fn new(inputs: Vec<TimedInput>, interval_ms: u64) -> Self {
         let notable_ms = NOTABLE_MS + NOTABLE_BATCHES * interval_ms;
-        Deadlines { inputs, sources: BTreeMap::new(), notable_ms, planned_ms: None }
+        Deadlines { inputs: Vec::new(), unused: inputs, sources: BTreeMap::new(), notable_ms, planned_ms: None }
     }
 
     /// Forgets what was read, because the sources start.
     pub(super) fn reset(&mut self) {
         self.inputs.iter().for_each(|input| input.load.restart(true));
-        let numbers = self.inputs.iter().flat_map(|input| &input.sources);
-        (self.sources, self.planned_ms) = (numbers.map(|number| (*number, Progress::default())).collect(), None);
+        self.sources.values_mut().for_each(|progress| *progress = Progress::default());
+        self.planned_ms = None;
+        self.follow_needed();
+    }
+
+    fn follow_needed(&mut self) {
+        for input in self.unused.extract_if(.., |input| input.is_needed()) {
+            input.load.restart(true);
+            input.sources.iter().for_each(|number| _ = self.sources.entry(*number).or_default());
+            self.inputs.push(input);
+        }
     }
 
     /// Asks the sources before they are planned. `now` is the newest batch that is due. The batches of a stop are ahead of the clock,
     /// so no server can confirm them.
     pub(super) fn begin(&mut self, sources: &mut [AnySource], now: BatchTime, is_stopping: bool) -> Result<()> {
         let now_ms = now.as_ms();
+        self.follow_needed();
         self.planned_ms = Some((self.planned_ms.map_or(now_ms, |(first_ms, _)| first_ms), now_ms));
         for (number, progress) in &mut self.sources {
             let source = &mut sources[*number];
@@ -121,7 +133,7 @@ impl Deadlines {
     /// Returns the clocks for the plan that ends with this batch, by their names.
     pub(super) fn clocks(&self, batch: BatchTime) -> Vec<(String, u64)> {
         let mut clocks = Vec::new();
-        for TimedInput { operators, sources, load } in &self.inputs {
+        for input @ TimedInput { sources, load, .. } in &self.inputs {
             let lowest = |ms: fn(&Progress) -> u64| {
                 sources.iter().map(|number| self.sources.get(number).map_or(0, ms)).fold(batch.as_ms(), u64::min)
             };
@@ -130,7 +142,7 @@ impl Deadlines {
             load.set_complete(batch.as_ms(), last_ms);
             for (is_missed, own_ms) in [(true, missed_ms), (false, last_ms)] {
                 let clock_ms = load.confirmed_ms().unwrap_or(own_ms);
-                clocks.extend(operators.iter().map(|operator| (clock_name(operator, is_missed), clock_ms)));
+                clocks.extend(input.operators().map(|operator| (clock_name(operator, is_missed), clock_ms)));
             }
         }
         clocks
@@ -148,7 +160,7 @@ impl Deadlines {
             let of_tasks = input.load.confirmed_ms().map(|ms| ("the input of other tasks".to_owned(), ms));
             let mut all = of_sources.chain(of_tasks).map(|(what, since_ms)| (what, since_ms.max(first_ms)));
             let (what, since_ms) = all.find(|(_, since_ms)| since_ms + self.notable_ms <= newest_ms)?;
-            Some((input.operators[0].clone(), format!("{what}, before its timers and timeouts fire"), since_ms))
+            Some((input.operators().next()?.clone(), format!("{what}, before its timers and timeouts fire"), since_ms))
         };
         self.inputs.iter().filter_map(wait).collect()
     }

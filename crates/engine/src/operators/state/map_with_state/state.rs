@@ -43,6 +43,17 @@ impl<'a, S> State<'a, S> {
         State { stored: Some(stored), is_timing_out: true, ..State::lent(None) }
     }
 
+    /// Takes the state for a call that puts it back with `update`. One that is timing out is copied.
+    pub(crate) fn take(&mut self) -> Option<S>
+    where
+        S: Clone,
+    {
+        match std::mem::replace(&mut self.change, Change::None) {
+            Change::Lent(state) | Change::Updated(state) => Some(state),
+            _ => self.stored.cloned(),
+        }
+    }
+
     /// Returns whether the key has state.
     ///
     /// ```
@@ -162,11 +173,11 @@ impl<'a, S> State<'a, S> {
     }
 
     /// Sets a timer: the function is called for this key, without a record, in the first batch at or after `at_ms`.
-    /// [`timer_ms`](State::timer_ms) then returns this time. Needs [`timers`](DStream::timers) on the stream.
+    /// [`timer_ms`](State::timer_ms) then returns this time.
     ///
     /// `at_ms` is a batch time, or milliseconds since the Unix epoch. A key can have many timers, but only one for each
     /// time. They belong to its state, and go with it. A time that has passed is due at the end of the current batch, or in the
-    /// next batch if a timer's own call sets it.
+    /// next batch if a timer's own call sets it. Due timers come after the records of their batch, in the order of their times.
     ///
     /// ```
     /// # use millpond::prelude::*;
@@ -184,7 +195,6 @@ impl<'a, S> State<'a, S> {
     ///         }
     ///         None
     ///     })
-    ///     .timers()
     /// # }
     /// ```
     pub fn set_timer(&mut self, at_ms: impl Into<u64>) {
@@ -210,7 +220,6 @@ impl<'a, S> State<'a, S> {
     ///         alarm_ms.update(next.as_ms());
     ///         None
     ///     })
-    ///     .timers()
     /// # }
     /// ```
     pub fn cancel_timer(&mut self, at_ms: impl Into<u64>) {
@@ -231,7 +240,6 @@ impl<'a, S> State<'a, S> {
     ///         }
     ///         chosen.timer_ms().map(|at_ms| (user.clone(), at_ms))
     ///     })
-    ///     .timers()
     /// # }
     /// ```
     pub fn timer_ms(&self) -> Option<u64> {

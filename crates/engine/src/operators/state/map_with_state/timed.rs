@@ -2,16 +2,16 @@
 
 use std::collections::HashSet;
 
-use crate::compute::exec::blame::for_key;
-use crate::operators::calls::json;
-use millpond_connector::codec;
+use millpond_connector::error::{Error, Result};
 use millpond_state::{Partition, Slot};
 
-use super::{Change, MapWithStateRdd, Output, State, refused, without_timers};
-use crate::compute::rdd::{Bucket, Key, Keyed, Value};
-use crate::operators::state::{Entries, Gathered, Resumed, RunHeader, Timed, Times, for_each_due};
-use millpond_connector::error::{Error, ErrorKind, Result};
-use millpond_connector::time::BatchTime;
+use super::rows::{Called, Rows, refused};
+use super::{Change, State};
+use crate::compute::rdd::{Key, Value};
+use crate::operators::state::{Entries, Gathered, KeyedBatch, Resumed, RunHeader, Timed, Times, for_each_due};
+
+/// Calls the function for an encoded key that has timed out.
+pub(super) type TimeOut<'a, S> = &'a mut dyn FnMut(&[u8], &S) -> Result<()>;
 
 /// The batch time and the timeout settings.
 struct Clock {
@@ -41,136 +41,79 @@ impl Clock {
     }
 }
 
-impl<K, V, S, U, F> MapWithStateRdd<K, V, S, U, F>
-where
-    K: Key,
-    V: Send + 'static,
-    S: Value,
-    U: Send + 'static,
-    F: Fn(BatchTime, &K, Option<V>, &mut State<'_, S>) -> Option<U> + Send + Sync,
-{
-    pub(super) fn map_timed(
-        &self,
-        mut state: Partition<Timed<S>>,
-        timeout_ms: u64,
-        partition: usize,
-        buckets: Vec<Bucket<Keyed<K, V>>>,
-        output: &mut Output<'_, '_, U>,
-    ) -> Result<(Partition<Timed<S>>, Option<Times>)> {
-        let now_ms = self.batch.env.batch.as_ms();
-        let (mut times, began) = self.batch.opened.times(partition, &self.batch.env)?.ok_or_else(|| {
-            Error::new(ErrorKind::Restart, format!("the times of `{}` are not open", self.batch.label))
-        })?;
-        // If the timeout has changed, every key needs a new entry.
-        let passed_ms = self.passed_ms().unwrap_or(now_ms);
-        let (begun, visit_all) = began.header(timeout_ms, self.slide_ms, passed_ms);
-        let passed_ms = passed_ms.max(begun.checked_ms).min(now_ms);
-        let clock = Clock { now_ms, passed_ms, timeout_ms, bucket_ms: begun.bucket_ms };
-        let mut new = Vec::new();
+/// The states of a partition with their schedule, during a task.
+pub(super) struct TimedRows<S: Value> {
+    states: Partition<Timed<S>>,
+    times: Times,
+    header: RunHeader,
+    /// The timeout has changed, so every key needs a new entry.
+    enters_all: bool,
+    clock: Clock,
+    bucket_now: u64,
+    /// The keys that need an entry.
+    new: Vec<Slot>,
+    has_removed: bool,
+    entries: Entries,
+}
+
+impl<S: Value> TimedRows<S> {
+    /// Locks the schedule, and stores the initial states in the operator's first batch.
+    pub(super) fn begin<K: Key, V>(
+        batch: &KeyedBatch<K, V, S>,
+        (mut states, partition): (Partition<Timed<S>>, usize),
+        (timeout_ms, slide_ms): (u64, u64),
+        passed_ms: Option<u64>,
+    ) -> Result<Self> {
+        let now_ms = batch.env.batch.as_ms();
+        let (times, began) = batch.opened.times(partition, &batch.env)?.expect("an operator with a timeout has times");
+        let passed_ms = passed_ms.unwrap_or(now_ms);
+        let (header, enters_all) = began.header(timeout_ms, slide_ms, passed_ms);
+        let passed_ms = passed_ms.max(header.checked_ms).min(now_ms);
+        let clock = Clock { now_ms, passed_ms, timeout_ms, bucket_ms: header.bucket_ms };
+        let (bucket_now, mut new) = (clock.bucket(now_ms), Vec::new());
         if matches!(began, Resumed::Now) {
-            let bucket = clock.bucket(now_ms);
-            new = self.batch.keyed.initial.put(&mut state, partition, &self.batch.env, |state| Timed {
-                state,
-                updated_ms: now_ms,
-                bucket,
-            })?;
+            let timed = |state| Timed { state, updated_ms: now_ms, bucket: bucket_now };
+            new = batch.keyed.initial.put(&mut states, partition, &batch.env, timed)?;
         }
-        self.call(&mut state, &clock, buckets, &mut new, output)?;
-        let mut entries = Entries::default();
-        let mut gathered = self.batch.snapshots.as_ref().map(|_| self.batch.gathered());
-        if visit_all {
-            self.enter_all(&mut state, &clock, &mut entries, gathered.as_mut(), output)?;
-        } else {
-            for slot in new {
-                if state.get(slot).is_some() {
-                    clock.enter(&mut entries, now_ms, state.key(slot));
-                }
-            }
-            for (bucket, keys) in times.take_due(&begun, passed_ms)? {
-                self.expire(&mut state, &clock, bucket, &keys, &mut entries, output)?;
-            }
-            if let Some(none) = gathered.take() {
-                gathered = Some(none.all(&mut state, |timed| &timed.state)?);
-            }
-        }
-        if let (Some(snapshots), Some(gathered)) = (&self.batch.snapshots, gathered) {
-            snapshots.set(partition, gathered);
-        }
-        times.enter(begun.generation, entries)?;
-        if visit_all && begun.generation > 0 {
-            times.forget_others(begun.generation)?;
-        }
-        times.note(RunHeader { checked_ms: passed_ms, ..begun });
-        Ok((state, Some(times)))
+        let entries = Entries::default();
+        Ok(TimedRows { states, times, header, enters_all, clock, bucket_now, new, has_removed: false, entries })
     }
 
-    /// Calls the function for all records. Collects keys that need an entry in `new`.
-    fn call(
-        &self,
-        state: &mut Partition<Timed<S>>,
-        clock: &Clock,
-        buckets: Vec<Bucket<Keyed<K, V>>>,
-        new: &mut Vec<Slot>,
-        output: &mut Output<'_, '_, U>,
-    ) -> Result<()> {
-        let now_ms = clock.now_ms;
-        let bucket_now = clock.bucket(now_ms);
-        let mut removed = false;
-        self.call_each(state, buckets, output, |state, slot, key, value| {
-            let timed = state.lend(slot);
-            let entered = timed.as_ref().map(|timed| (timed.updated_ms, timed.bucket));
-            let mut of_key = State::lent(timed.map(|timed| timed.state));
-            let made = for_key(key, || (self.f)(self.batch.env.batch, key, Some(value), &mut of_key));
-            if !of_key.timer_changes.is_empty() {
-                return Err(without_timers(&self.batch.label));
+    /// Removes the keys that have timed out, and adds the others to `gathered`.
+    pub(super) fn end<K: Key>(
+        mut self,
+        time_out: TimeOut<'_, S>,
+        gathered: &mut Option<Gathered<K, S>>,
+    ) -> Result<(Partition<Timed<S>>, Times)> {
+        if self.enters_all {
+            self.enter_all(time_out, gathered.as_mut())?;
+        } else {
+            for (bucket, keys) in self.times.take_due(&self.header, self.clock.passed_ms)? {
+                self.expire(bucket, &keys, time_out)?;
             }
-            match (of_key.change, entered) {
-                (Change::Lent(lent), Some((updated_ms, bucket))) if updated_ms == now_ms => {
-                    state.give_back(slot, Some(Timed { state: lent, updated_ms, bucket }));
-                }
-                (Change::None, _) | (Change::Removed, None) => {}
-                (Change::Lent(updated) | Change::Updated(updated), entered) => {
-                    if entered.is_none() {
-                        new.push(slot);
-                    }
-                    let bucket = entered.map_or(bucket_now, |(_, bucket)| bucket);
-                    state.put(slot, Some(Timed { state: updated, updated_ms: now_ms, bucket }));
-                }
-                (Change::Removed, Some(_)) => {
-                    removed = true;
-                    state.put(slot, None);
-                }
-                (Change::Refused(call), _) => return Err(refused(call)),
-            }
-            Ok(made)
-        })?;
-        if removed {
-            // A key that was removed and created again needs only one entry.
-            let mut seen = HashSet::new();
-            new.retain(|slot| seen.insert(*slot));
+            *gathered = gathered.take().map(|none| none.all(&mut self.states, |timed| &timed.state)).transpose()?;
         }
-        Ok(())
+        let TimedRows { states, mut times, header, .. } = self;
+        times.enter(header.generation, self.entries)?;
+        if self.enters_all && header.generation > 0 {
+            times.forget_others(header.generation)?;
+        }
+        times.note(RunHeader { checked_ms: self.clock.passed_ms, ..header });
+        Ok((states, times))
     }
 
     /// Processes the keys of a due bucket: each has timed out, or was used since and gets a new entry.
-    fn expire(
-        &self,
-        state: &mut Partition<Timed<S>>,
-        clock: &Clock,
-        bucket: u64,
-        due: &[u8],
-        entries: &mut Entries,
-        output: &mut Output<'_, '_, U>,
-    ) -> Result<()> {
-        for_each_due(state, due, |state, key, slot| {
+    fn expire(&mut self, bucket: u64, due: &[u8], time_out: TimeOut<'_, S>) -> Result<()> {
+        let TimedRows { states, clock, entries, .. } = self;
+        for_each_due(states, due, |states, key, slot| {
             // The key was removed, or removed and created again: its current entry is in another bucket.
-            let Some(timed) = state.get(slot).filter(|timed| timed.bucket == bucket) else { return Ok(()) };
+            let Some(timed) = states.get(slot).filter(|timed| timed.bucket == bucket) else { return Ok(()) };
             let updated_ms = timed.updated_ms;
             if clock.has_timed_out(updated_ms) {
-                self.time_out(key, &timed.state, output)?;
-                state.put(slot, None);
+                time_out(key, &timed.state)?;
+                states.put(slot, None);
             } else {
-                if let Some(timed) = state.get_mut(slot) {
+                if let Some(timed) = states.get_mut(slot) {
                     timed.bucket = clock.bucket(updated_ms);
                 }
                 clock.enter(entries, updated_ms, key);
@@ -180,20 +123,14 @@ where
     }
 
     /// Enters every key again and times out those whose new deadline has passed.
-    fn enter_all(
-        &self,
-        state: &mut Partition<Timed<S>>,
-        clock: &Clock,
-        entries: &mut Entries,
-        mut gathered: Option<&mut Gathered<K, S>>,
-        output: &mut Output<'_, '_, U>,
-    ) -> Result<()> {
-        state.visit_all(|visited| {
+    fn enter_all<K: Key>(&mut self, time_out: TimeOut<'_, S>, mut gathered: Option<&mut Gathered<K, S>>) -> Result<()> {
+        let TimedRows { states, clock, entries, .. } = self;
+        states.visit_all(|visited| {
             let Some(timed) = visited.get() else { return Ok(()) };
             // Without a timeout, the last use was not recorded.
             let updated_ms = if timed.updated_ms == 0 { clock.now_ms } else { timed.updated_ms };
             if clock.has_timed_out(updated_ms) {
-                self.time_out(visited.key(), &timed.state, output)?;
+                time_out(visited.key(), &timed.state)?;
                 visited.put(None);
                 return Ok(());
             }
@@ -207,21 +144,51 @@ where
             Ok::<_, Error>(())
         })
     }
+}
 
-    /// Calls the function once for a key that has timed out.
-    fn time_out(&self, key: &[u8], state: &S, output: &mut Output<'_, '_, U>) -> Result<()> {
-        if !output.due.admits("a timeout", key, self.batch.env.batch.as_ms(), &|| json(state)) {
-            return Ok(());
+impl<S: Value> Rows<S> for TimedRows<S> {
+    type Row = Timed<S>;
+
+    #[inline]
+    fn rows(&mut self) -> &mut Partition<Timed<S>> {
+        &mut self.states
+    }
+
+    #[inline]
+    fn change(&mut self, slot: Slot, call: impl FnOnce(&mut State<'_, S>, &Partition<Timed<S>>)) -> Result<Called> {
+        let (timed, now_ms) = (self.states.lend(slot), self.clock.now_ms);
+        let entered = timed.as_ref().map(|timed| (timed.updated_ms, timed.bucket));
+        let mut state = State::lent(timed.map(|timed| timed.state));
+        call(&mut state, &self.states);
+        let has_state = state.exists();
+        match (state.change, entered) {
+            (Change::Lent(lent), Some((updated_ms, bucket))) if updated_ms == now_ms => {
+                self.states.give_back(slot, Some(Timed { state: lent, updated_ms, bucket }));
+            }
+            (Change::None, _) | (Change::Removed, None) => {}
+            (Change::Lent(updated) | Change::Updated(updated), entered) => {
+                if entered.is_none() {
+                    self.new.push(slot);
+                }
+                let bucket = entered.map_or(self.bucket_now, |(_, bucket)| bucket);
+                self.states.put(slot, Some(Timed { state: updated, updated_ms: now_ms, bucket }));
+            }
+            (Change::Removed, Some(_)) => {
+                self.has_removed = true;
+                self.states.put(slot, None);
+            }
+            (Change::Refused(call), _) => return Err(refused(call)),
         }
-        let key: K = codec::decode(key)?;
-        let mut of_key = State::timing_out(state);
-        let made = for_key(&key, || (self.f)(self.batch.env.batch, &key, None, &mut of_key));
-        if !of_key.timer_changes.is_empty() {
-            return Err(without_timers(&self.batch.label));
+        Ok(Called { timers: state.timer_changes, had_state: entered.is_some(), has_state })
+    }
+
+    /// Gives the new keys their entries. A timer creates no key.
+    fn after_records(&mut self) {
+        let mut seen = HashSet::new();
+        // A key that was removed and created again needs only one entry.
+        let new = self.new.drain(..).filter(|slot| !self.has_removed || seen.insert(*slot));
+        for slot in new.filter(|slot| !self.enters_all && self.states.get(*slot).is_some()) {
+            self.clock.enter(&mut self.entries, self.clock.now_ms, self.states.key(slot));
         }
-        if let Change::Refused(call) = of_key.change {
-            return Err(refused(call));
-        }
-        output.add(made)
     }
 }

@@ -1,64 +1,81 @@
-//! State with timers. Each batch calls the function for its records, which may have arrived before a timer was due, and then for
-//! the timers that are due, in order.
+//! The timers of a partition during a batch: which are due, in which order, and their entries in the schedule.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::marker::PhantomData;
 use std::ops::Range;
-use std::sync::Arc;
 
-use crate::compute::exec::blame::for_key;
-use crate::operators::calls::json;
-use millpond_connector::codec;
 use millpond_connector::error::{Error, ErrorKind, Result};
-use millpond_state::{Operator, Partition, Slot, hash};
+use millpond_state::{Partition, Slot, hash};
 use smallvec::SmallVec;
 
-use super::{Change, KIND, MapWithStateRdd, Output, State, TimerChange, check_timers, store};
-use crate::compute::rdd::{Bucket, Key, Keyed, Value};
-use crate::graph::run::BatchRun;
-use crate::graph::stream::DStream;
+use super::TimerChange;
+use super::rows::Called;
+use crate::compute::exec::{Effect, Task};
+use crate::operators::state::batch::AnyBatch;
+use crate::operators::state::keyed::AnyKeyed;
 use crate::operators::state::{
-    DUE_KEYS, Entered, Entries, KeyedState, Overflow, Resumed, RunHeader, Timeline, TimerRow, Times, for_each_due,
-    look_up_encoded,
+    DUE_KEYS, Entered, Entries, Overflow, Resumed, RunHeader, Timeline, TimerRow, Times, for_each_due, look_up_encoded,
 };
-use millpond_connector::time::BatchTime;
 
-/// In the header of an operator with timers. Its buckets can be in the distant future.
+/// In the header of a schedule of timers. Its buckets can be in the distant future.
 pub(crate) const FOREVER_MS: u64 = u64::MAX >> 1;
-
-impl<'g, K: Key, V: Send + 'static> DStream<'g, (K, V)> {
-    /// Like `map_with_state(..).timers()`, but timers follow `clock`, which may be behind the batch time, and batches can be left
-    /// out. Timers must be after the time of the batch that sets them, and should be multiples of `step_ms`.
-    pub(crate) fn map_with_clock<S: Value, U: Send + 'static>(
-        self,
-        (name, parameter): (&str, &str),
-        step_ms: u64,
-        clock: impl Fn(&Arc<BatchRun>) -> Result<u64> + Send + Sync + 'static,
-        f: impl Fn(BatchTime, &K, Option<V>, &mut State<'_, S>) -> Option<U> + Send + Sync + 'static,
-    ) -> DStream<'g, U> {
-        let f = Arc::new(f);
-        let stream = self.keyed_operator(name, KIND, KeyedState::add_timed, move |batch, run| {
-            Ok(MapWithStateRdd {
-                interpreter: None,
-                batch,
-                slide_ms: step_ms,
-                timers_ms: Some(clock(run)?),
-                f: f.clone(),
-                output: PhantomData,
-            })
-        });
-        stream.graph.add_parameter(name, KIND, parameter);
-        stream.with_timers()
-    }
-}
 
 /// Maximum time between two looks at a timer that waits for the clock, which may be set right meanwhile.
 const HELD_MS: u64 = 60_000;
 
 type Encoded = SmallVec<u8, 16>;
 
-/// The timers of a partition during a batch.
-struct Timers {
+/// Which timers of an operator a task fires.
+#[derive(Clone, Copy)]
+pub(super) struct Timing {
+    pub(super) partition: usize,
+    /// The width of the buckets of a new schedule.
+    pub(super) slide_ms: u64,
+    /// The operator's own clock, if it has one.
+    pub(super) own_ms: Option<u64>,
+    /// The time up to which the batch has all input, if the plan says.
+    pub(super) passed_ms: Option<u64>,
+}
+
+/// What a call has done with the timers of an encoded key.
+pub(super) struct Changed {
+    key: Encoded,
+    changes: Vec<TimerChange>,
+    is_removed: bool,
+}
+
+impl Changed {
+    pub(super) fn of(key: &[u8], called: Called, label: &str) -> Result<Self> {
+        if !called.has_state {
+            check_timers(&called.timers, label)?;
+        }
+        Ok(Changed { key: key.into(), changes: called.timers, is_removed: !called.has_state })
+    }
+}
+
+/// Refuses to set a timer for a key that has no state after the call.
+pub(crate) fn check_timers(changes: &[TimerChange], label: &str) -> Result<()> {
+    if changes.iter().any(|change| matches!(change, TimerChange::Set(_))) {
+        let what =
+            format!("`{label}` sets a timer for a key without state. Timers belong to the state: call update too");
+        return Err(Error::new(ErrorKind::Program, what));
+    }
+    Ok(())
+}
+
+/// A timer whose call comes next.
+pub(super) struct Timer {
+    pub(super) key: Encoded,
+    pub(super) at_ms: u64,
+    row: Slot,
+}
+
+pub(super) struct Timers {
+    times: Times,
+    header: RunHeader,
+    /// The operator has computed no batch before.
+    pub(super) is_first_batch: bool,
+    /// How often the due timers were asked for. The first time, each is the first of its key, and the later ones follow it.
+    rounds: u32,
     rows: Partition<TimerRow>,
     pages: Overflow<u64>,
     /// Timers to fire, by time and key. Each has the end of the last bucket from which its key was taken, or 0. A row changes only when
@@ -69,15 +86,106 @@ struct Timers {
     /// All earlier entries are lost.
     is_new: bool,
     now_ms: u64,
-    bucket_ms: u64,
     /// While batch time is ahead, the times that earlier batches have passed and the clock has not. Their timers wait for the clock.
     held: Range<u64>,
 }
 
 impl Timers {
+    /// Locks the timers of a partition, after its states.
+    pub(super) fn begin(batch: &AnyBatch, keyed: &AnyKeyed, timing: Timing) -> Result<Self> {
+        let (Timing { partition, slide_ms, own_ms, passed_ms }, batch_ms) = (timing, batch.env.batch.as_ms());
+        let (times, began, rows) = batch.opened.timers(partition, &batch.env)?;
+        let now_ms = match (own_ms.or(passed_ms), &began) {
+            (None, _) => batch_ms,
+            (Some(_), Resumed::Now) => passed_ms.unwrap_or(batch_ms),
+            (Some(timers_ms), Resumed::Before(begun)) => timers_ms.max(begun.checked_ms),
+            (Some(timers_ms), Resumed::Unnoted) => timers_ms,
+        };
+        let (header, is_new) = began.header(FOREVER_MS, slide_ms, now_ms);
+        let lead_ms = batch.due.outside.occasion().lead_ms.filter(|_| own_ms.is_none());
+        Ok(Timers {
+            times,
+            header,
+            is_first_batch: matches!(began, Resumed::Now),
+            rounds: 0,
+            rows,
+            pages: keyed.timer_pages.lock(partition, batch.env.batch).ok(),
+            due: BTreeMap::new(),
+            touched: BTreeSet::new(),
+            // Timers can outlast their schedule, when a program adds or removes its timeout.
+            is_new: is_new || matches!(began, Resumed::Now),
+            now_ms,
+            held: lead_ms
+                .map_or(0..0, |lead_ms| batch_ms.saturating_sub(lead_ms) + 1..batch_ms.saturating_sub(slide_ms)),
+        })
+    }
+
+    /// Finds the timers that were due before the batch.
+    pub(super) fn take_due(&mut self) -> Result<()> {
+        self.rounds += 1;
+        if self.rounds > 1 {
+            return Ok(());
+        }
+        if self.is_new {
+            self.times.forget_others(self.header.generation)?;
+            return self.take_all();
+        }
+        self.times.take_due(&self.header, self.now_ms)?.iter().try_for_each(|(bucket, keys)| self.take(*bucket, keys))
+    }
+
+    /// Returns the keys of the next timers, so that their states can be read together.
+    pub(super) fn next_keys(&self) -> impl Iterator<Item = &[u8]> {
+        self.due.keys().take(DUE_KEYS).map(|(_, key)| key.as_slice())
+    }
+
+    /// Reads the rows of those keys, in place of all earlier ones.
+    pub(super) fn load_next(&mut self) -> Result<()> {
+        self.rows.release_loaded()?;
+        look_up_encoded(&mut self.rows, self.due.keys().take(DUE_KEYS).map(|(_, key)| key.as_slice())).map(drop)
+    }
+
+    /// Removes the next timer that is due.
+    pub(super) fn pop(&mut self) -> Result<Option<Timer>> {
+        while let Some(((at_ms, key), until_ms)) = self.due.pop_first() {
+            let row = self.rows.slot(hash::key_hash(&key), &key);
+            self.rows.load_misses()?;
+            if self.held.contains(&at_ms) {
+                self.of(row).1.take_until(until_ms);
+                self.touched.insert(key.clone());
+                self.follow(row, self.held.end - 1, key);
+            } else if self.rows.get(row).is_some() && self.of(row).0.cancel(at_ms) {
+                // Otherwise it was cancelled, or the state was removed.
+                self.of(row).1.take_until(until_ms);
+                return Ok(Some(Timer { key, at_ms, row }));
+            }
+        }
+        Ok(None)
+    }
+
+    /// Applies what the call for a timer has changed.
+    pub(super) fn fired(&mut self, Timer { key, at_ms, row }: Timer, called: Called, label: &str) -> Result<()> {
+        let Changed { changes, is_removed, .. } = Changed::of(&[], called, label)?;
+        self.apply(row, &changes, Some(at_ms), is_removed);
+        if self.rounds == 1 {
+            self.follow(row, at_ms, key);
+        }
+        Ok(())
+    }
+
+    /// Applies what other calls have changed.
+    pub(super) fn apply_all(&mut self, changed: Vec<Changed>) -> Result<()> {
+        let rows = look_up_encoded(&mut self.rows, changed.iter().map(|changed| changed.key.as_slice()))?;
+        for (Changed { changes, is_removed, .. }, row) in changed.iter().zip(rows) {
+            if !changes.is_empty() || self.rows.get(row).is_some() {
+                self.apply(row, changes, None, *is_removed);
+            }
+        }
+        Ok(())
+    }
+
     /// Takes the keys of a due bucket. Keys whose entry is in another bucket are skipped.
     fn take(&mut self, bucket: u64, encoded: &[u8]) -> Result<()> {
-        let until_ms = (bucket + 1).saturating_mul(self.bucket_ms) - 1;
+        let until_ms = (bucket + 1).saturating_mul(self.header.bucket_ms) - 1;
         for_each_due(&mut self.rows, encoded, |rows, key, slot| {
             let Some(row) = rows.get(slot).filter(|row| row.entered.has_until(until_ms)) else { return Ok(()) };
             if let Some(at_ms) = row.at_ms.first().filter(|at_ms| **at_ms <= self.now_ms) {
@@ -154,8 +262,8 @@ impl Timers {
         Some(self.of(slot).0.next(end_ms).map_or(look_ms, |later_ms| look_ms.min(*later_ms)))
     }
 
-    /// Gives every changed key an entry for its next timer, and removes keys without timers and entry.
-    fn enter(mut self) -> Result<(Partition<TimerRow>, Entries)> {
+    /// Gives every changed key an entry for its next timer, removes keys without timers and entry, and stages the rows.
+    pub(super) fn stage(mut self, task: &Task) -> Result<()> {
         let touched = std::mem::take(&mut self.touched);
         let slots = look_up_encoded(&mut self.rows, touched.iter().map(Encoded::as_slice))?;
         let mut entries = Entries::default();
@@ -169,12 +277,28 @@ impl Timers {
             let deadline_ms =
                 held_until_ms.or(row.at_ms.first().copied()).map(|next_ms| next_ms.saturating_sub(1).max(self.now_ms));
             if let Some(deadline_ms) = deadline_ms.filter(|deadline_ms| row.entered.add(*deadline_ms)) {
-                entries.add(deadline_ms / self.bucket_ms, deadline_ms, &key);
+                entries.add(deadline_ms / self.header.bucket_ms, deadline_ms, &key);
             }
             self.rows.put(slot, (!row.entered.is_empty()).then_some(row));
         }
-        Ok((self.rows, entries))
+        self.times.enter(self.header.generation, entries)?;
+        self.times.note(RunHeader { checked_ms: self.now_ms, ..self.header });
+        self.pages.into_iter().for_each(|pages| task.stage(pages));
+        task.stage(Staged(self.times, self.rows));
+        Ok(())
     }
+}
+
+struct Staged(Times, Partition<TimerRow>);
+
+impl Effect for Staged {
+    fn keep(mut self: Box<Self>) -> Result<()> {
+        self.0.into_rows().commit_task()?;
+        Ok(self.1.commit_task()?)
+    }
+
+    /// Dropping the rows rolls them back.
+    fn undo(self: Box<Self>) {}
 }
 
 impl TimerChange {
@@ -182,160 +306,5 @@ impl TimerChange {
         match self {
             TimerChange::Set(at_ms) | TimerChange::Cancelled(at_ms) => at_ms,
         }
-    }
-}
-
-impl<K, V, S, U, F> MapWithStateRdd<K, V, S, U, F>
-where
-    K: Key,
-    V: Send + 'static,
-    S: Value,
-    U: Send + 'static,
-    F: Fn(BatchTime, &K, Option<V>, &mut State<'_, S>) -> Option<U> + Send + Sync,
-{
-    pub(super) fn map_with_timers(
-        &self,
-        mut state: Partition<S>,
-        timers: &Operator<TimerRow>,
-        partition: usize,
-        buckets: Vec<Bucket<Keyed<K, V>>>,
-        output: &mut Output<'_, '_, U>,
-    ) -> Result<(Partition<S>, Times, Partition<TimerRow>)> {
-        let (mut times, began) = self.batch.opened.times(partition, &self.batch.env)?.ok_or_else(|| {
-            Error::new(ErrorKind::Restart, format!("the timers of `{}` are not open", self.batch.label))
-        })?;
-        let (batch_ms, passed_ms) = (self.batch.env.batch.as_ms(), self.passed_ms());
-        let now_ms = match (self.timers_ms.or(passed_ms), &began) {
-            (None, _) => batch_ms,
-            (Some(_), Resumed::Now) => passed_ms.unwrap_or(batch_ms),
-            (Some(timers_ms), Resumed::Before(begun)) => timers_ms.max(begun.checked_ms),
-            (Some(timers_ms), Resumed::Unnoted) => timers_ms,
-        };
-        let rows = timers.partition(partition);
-        let (begun, is_new) = began.header(FOREVER_MS, self.slide_ms, now_ms);
-        if matches!(began, Resumed::Now) {
-            self.batch.keyed.initial.put(&mut state, partition, &self.batch.env, |state| state)?;
-        }
-        let bucket_ms = begun.bucket_ms;
-        let (due, touched) = (BTreeMap::new(), BTreeSet::new());
-        let pages = self.batch.keyed.timer_pages.lock(partition, self.batch.env.batch).ok();
-        let lead_ms = self.batch.due.outside.occasion().lead_ms.filter(|_| self.timers_ms.is_none());
-        let held = lead_ms
-            .map_or(0..0, |lead_ms| batch_ms.saturating_sub(lead_ms) + 1..batch_ms.saturating_sub(self.slide_ms));
-        let mut timers = Timers { rows, pages, due, touched, is_new, now_ms, bucket_ms, held };
-        // Without a clock in the plan, the timers come first, so that ids expire before their records are looked up.
-        let (early, late) = if passed_ms.is_some() { (Some(buckets), None) } else { (None, Some(buckets)) };
-        early.map_or(Ok(()), |buckets| self.call_with_timers(&mut state, &mut timers, buckets, output))?;
-        if is_new {
-            times.forget_others(begun.generation)?;
-            timers.take_all()?;
-        } else {
-            times.take_due(&begun, now_ms)?.iter().try_for_each(|(bucket, keys)| timers.take(*bucket, keys))?;
-        }
-        self.fire(&mut state, &mut timers, true, output)?;
-        if let Some(buckets) = late {
-            self.call_with_timers(&mut state, &mut timers, buckets, output)?;
-            self.fire(&mut state, &mut timers, false, output)?;
-        }
-        if let Some(snapshots) = &self.batch.snapshots {
-            let gathered = self.batch.gathered();
-            snapshots.set(partition, gathered.all(&mut state, |state| state)?);
-        }
-        timers.pages.take().into_iter().for_each(|pages| output.task.stage(pages));
-        let (rows, entries) = timers.enter()?;
-        times.enter(begun.generation, entries)?;
-        times.note(RunHeader { checked_ms: now_ms, ..begun });
-        Ok((state, times, rows))
-    }
-
-    /// Calls the function for the due timers, those that it sets meanwhile included. With `follows`, each is the first of its key,
-    /// and the later ones follow.
-    fn fire(
-        &self,
-        state: &mut Partition<S>,
-        timers: &mut Timers,
-        follows: bool,
-        output: &mut Output<'_, '_, U>,
-    ) -> Result<()> {
-        for fired in 0.. {
-            if fired % DUE_KEYS == 0 {
-                state.release_loaded()?;
-                timers.rows.release_loaded()?;
-                let next = timers.due.keys().take(DUE_KEYS).map(|(_, key)| key.as_slice());
-                state.recall(|state| look_up_encoded(state, next.clone()))?;
-                look_up_encoded(&mut timers.rows, next)?;
-            }
-            let Some(((at_ms, encoded), until_ms)) = timers.due.pop_first() else { break };
-            let row = timers.rows.slot(hash::key_hash(&encoded), &encoded);
-            timers.rows.load_misses()?;
-            if timers.held.contains(&at_ms) {
-                timers.of(row).1.take_until(until_ms);
-                timers.touched.insert(encoded.clone());
-                timers.follow(row, timers.held.end - 1, encoded);
-                continue;
-            }
-            // It was cancelled, or the state was removed.
-            if timers.rows.get(row).is_none() || !timers.of(row).0.cancel(at_ms) {
-                continue;
-            }
-            timers.of(row).1.take_until(until_ms);
-            let slot = state.recall(|state| state.slot(hash::key_hash(&encoded), &encoded));
-            state.load_misses()?;
-            let key: K = codec::decode(&encoded)?;
-            let mut of_key = State::lent(state.lend(slot));
-            of_key.timer_ms = Some(at_ms);
-            let is_admitted = output.due.admits("a timer", &encoded, at_ms, &|| json(&of_key.get()));
-            let made = is_admitted
-                .then(|| for_key(&key, || (self.f)(self.batch.env.batch, &key, None, &mut of_key)))
-                .flatten();
-            let State { change, timer_changes, .. } = of_key;
-            let is_removed = self.change(state, slot, change, &timer_changes)?;
-            timers.apply(row, &timer_changes, Some(at_ms), is_removed);
-            if follows {
-                timers.follow(row, at_ms, encoded);
-            }
-            output.add(made)?;
-        }
-        Ok(())
-    }
-
-    /// Calls the function for all records.
-    fn call_with_timers(
-        &self,
-        state: &mut Partition<S>,
-        timers: &mut Timers,
-        buckets: Vec<Bucket<Keyed<K, V>>>,
-        output: &mut Output<'_, '_, U>,
-    ) -> Result<()> {
-        // Few calls change timers. Their rows are read together.
-        let mut changed = Vec::new();
-        self.call_each(state, buckets, output, |state, slot, key, value| {
-            let had_state = state.get(slot).is_some();
-            let mut of_key = State::lent(state.lend(slot));
-            let made = for_key(key, || (self.f)(self.batch.env.batch, key, Some(value), &mut of_key));
-            let State { change, timer_changes, .. } = of_key;
-            let is_removed = self.change(state, slot, change, &timer_changes)?;
-            if !timer_changes.is_empty() || (is_removed && had_state) {
-                changed.push((Encoded::from(state.key(slot)), timer_changes, is_removed));
-            }
-            Ok(made)
-        })?;
-        let rows = look_up_encoded(&mut timers.rows, changed.iter().map(|(key, ..)| key.as_slice()))?;
-        for ((_, changes, is_removed), row) in changed.iter().zip(rows) {
-            if !changes.is_empty() || timers.rows.get(row).is_some() {
-                timers.apply(row, changes, None, *is_removed);
-            }
-        }
-        Ok(())
-    }
-
-    /// Stores what a call has changed. Returns whether the key has no state now.
-    fn change(&self, state: &mut Partition<S>, slot: Slot, change: Change<S>, timers: &[TimerChange]) -> Result<bool> {
-        store(state, slot, change)?;
-        let is_removed = state.get(slot).is_none();
-        if is_removed {
-            check_timers(timers, &self.batch.label)?;
-        }
-        Ok(is_removed)
     }
 }
