@@ -27,11 +27,13 @@ pub(crate) type SortedPairs = SortedMap<Vec<u8>, Pair>;
 
 /// What Python asks of a collection. Each operation uses only some of the fields.
 pub(crate) struct Request<'a> {
-    operation: &'a str,
+    pub(crate) operation: &'a str,
     order: &'a [u8],
-    index: usize,
-    pair: Pair,
-    until_ms: Option<u64>,
+    pub(crate) index: usize,
+    pub(crate) pair: Pair,
+    pub(crate) until_ms: Option<u64>,
+    /// Which part of an entity it is for.
+    pub(crate) part: usize,
 }
 
 pub(crate) trait Entries {
@@ -45,7 +47,7 @@ fn shown((key, value): &Pair) -> Datum {
 
 macro_rules! answer_of_map {
     ($map:ident, $request:ident) => {{
-        let Request { operation, order, index, pair, until_ms } = $request;
+        let Request { operation, order, index, pair, until_ms, .. } = $request;
         match (operation, until_ms) {
             ("len", _) => return Some(count($map.len() as u64)),
             ("get", _) => return $map.get(order).map(shown),
@@ -114,25 +116,27 @@ pub(crate) struct Lent(Mutex<Option<Loan>>);
 #[pymethods]
 impl Lent {
     /// `place` is the position in a list, or the ordered bytes of a key.
-    #[pyo3(signature = (operation, place=None, key=None, value=None, until_ms=None))]
+    #[pyo3(signature = (operation, place=None, key=None, value=None, until_ms=None, part=0))]
     fn ask<'py>(
         &self,
-        py: Python<'py>,
-        operation: &str,
+        operation: &Bound<'py, pyo3::types::PyString>,
         place: Option<Bound<'py, PyAny>>,
         key: Option<Bound<'py, PyAny>>,
         value: Option<Bound<'py, PyAny>>,
         until_ms: Option<u64>,
+        part: usize,
     ) -> PyResult<Bound<'py, PyAny>> {
+        let (py, operation) = (operation.py(), operation.to_str()?);
         let [key, value] =
             [key, value].map(|one| one.map_or(Ok(Datum::default()), |one| Encoder::default().datum(&one)));
         let order =
             place.as_ref().and_then(|place| place.cast::<pyo3::types::PyBytes>().ok()).map(|bytes| bytes.as_bytes());
         let index = place.as_ref().filter(|_| order.is_none()).map_or(Ok(0), |place| place.extract())?;
-        let request = Request { operation, order: order.unwrap_or_default(), index, pair: (key?, value?), until_ms };
+        let request =
+            Request { operation, order: order.unwrap_or_default(), index, pair: (key?, value?), until_ms, part };
         let answer = self.answer(request).ok_or_else(|| {
             PyRuntimeError::new_err(
-                "a collection can only be used in the call that has got it. Copy it with list() or dict()",
+                "a collection or an entity can only be used in the call that has got it. Copy entries with list() or dict()",
             )
         })?;
         convert::object(py, &answer.map_err(|error| raised(py, &error))?.unwrap_or_default())
@@ -152,11 +156,9 @@ impl Lent {
 }
 
 /// Calls `function(lent, [arguments])`. Errors show the arguments that have a name.
-pub(crate) fn lend(
-    entries: &mut (dyn Entries + 'static),
-    function: &Function,
-    arguments: &[(&str, &Datum)],
-) -> Result<Datum> {
+pub(crate) fn lend(entries: &mut dyn Entries, function: &Function, arguments: &[(&str, &Datum)]) -> Result<Datum> {
+    // SAFETY: This changes only the lifetime. The loan is taken back before the function returns.
+    let entries = unsafe { std::mem::transmute::<*mut (dyn Entries + '_), *mut (dyn Entries + 'static)>(entries) };
     attach(|py| {
         let (loan, failed) =
             (Loan { entries, thread: thread::current().id(), failure: None }, |error| failed(py, error, arguments));
@@ -196,13 +198,7 @@ fn mapped<'g, C: Collection + Entries>(pairs: Pairs<'g, Datum>, node: &Arguments
     with_access(results, node)
 }
 
-fn results_of(
-    function: &Function,
-    time_ms: u64,
-    key: &Datum,
-    value: &Datum,
-    entries: &mut (dyn Entries + 'static),
-) -> Vec<Datum> {
+fn results_of(function: &Function, time_ms: u64, key: &Datum, value: &Datum, entries: &mut dyn Entries) -> Vec<Datum> {
     graph::parts(&or_fail(lend(entries, function, &[("key", key), ("value", value), ("", &count(time_ms))])))
 }
 

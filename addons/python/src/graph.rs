@@ -30,6 +30,8 @@ pub(crate) enum Stream<'g> {
     /// The records of a queue, many in one.
     Pieces(DStream<'g, Piece>),
     Keyed(Keyed<'g>),
+    /// The results of entities, each with the place of its stream.
+    Placed(DStream<'g, (usize, Datum)>),
     Table(std::rc::Rc<tables::Table<'g>>),
     Events(EventStream<'g, Datum>),
     KeyedEvents(EventStream<'g, (Datum, Datum)>),
@@ -43,6 +45,7 @@ impl<'g> Stream<'g> {
             Stream::Keyed(keyed) => {
                 with_pairs!(keyed, pairs => pairs.map(|(key, value)| Datum::pair(&key.datum(), &value)))
             }
+            Stream::Placed(results) => results.map(|(_, result)| result),
             Stream::Table(table) => table.updates().map(|(key, row)| Datum::pair(&key, &row.unwrap_or_default())),
             Stream::Events(events) => events.into_stream(),
             Stream::KeyedEvents(events) => Stream::Keyed(Keyed::Any(events.into_stream())).records(),
@@ -64,6 +67,7 @@ impl<'g> Streams<'g> {
             Some(Stream::Records(records)) => Some(Stream::Records(records.clone())),
             Some(Stream::Pieces(pieces)) => Some(Stream::Pieces(pieces.clone())),
             Some(Stream::Keyed(keyed)) => Some(Stream::Keyed(keyed.clone())),
+            Some(Stream::Placed(results)) => Some(Stream::Placed(results.clone())),
             Some(Stream::Table(table)) => Some(Stream::Table(table.clone())),
             Some(Stream::Events(events)) => Some(Stream::Events(events.clone())),
             Some(Stream::KeyedEvents(pairs)) => Some(Stream::KeyedEvents(pairs.clone())),
@@ -98,6 +102,14 @@ pub(crate) fn describe(graph: &Graph<'_>, nodes: &[Py<PyDict>], is_test: bool) -
                 operator @ ("map_with_collection" | "count_window" | "count_distinct_by_key") => {
                     Some(crate::collections::apply(operator, streams.take(&node, "input")?, &node)?)
                 }
+                "entities" => Some(crate::entities::add(graph, &node, &mut streams)?),
+                "results_at" => {
+                    let (Stream::Placed(all), own) = (streams.take(&node, "input")?, node.get::<usize>("place")?)
+                    else {
+                        return Err(unknown("results_at"));
+                    };
+                    Some(Stream::Records(all.filter_map(move |(place, result)| (place == own).then_some(result))))
+                }
                 operator @ ("to_table" | "join_tables" | "table_updates" | "mirrored" | "join_table") => {
                     Some(tables::apply(operator, &node, &mut streams)?)
                 }
@@ -108,7 +120,7 @@ pub(crate) fn describe(graph: &Graph<'_>, nodes: &[Py<PyDict>], is_test: bool) -
                     Stream::Events(events) => Stream::Events(events.as_events()),
                     Stream::KeyedEvents(pairs) => Stream::KeyedEvents(pairs.as_events()),
                     Stream::Records(records) => Stream::Records(records.as_events()),
-                    facts @ (Stream::Pieces(_) | Stream::Table(_)) => facts,
+                    facts @ (Stream::Pieces(_) | Stream::Placed(_) | Stream::Table(_)) => facts,
                 }),
                 #[cfg(feature = "sql")]
                 "sql" => Some(crate::sql::apply(graph, &node, &mut streams)?),
@@ -208,6 +220,12 @@ fn apply<'g>(
         )?,
         "count_by_window" => {
             records.count_by_window(&node.text("name")?, node.duration("length")?, node.duration("slide")?).map(count)
+        }
+        "drop_duplicates" => {
+            let part = |pair: &Datum, at| parts(pair).swap_remove(at);
+            let firsts =
+                records.drop_duplicates(&node.text("name")?, move |pair| part(pair, 0), node.duration("retention")?);
+            firsts.map(move |pair| part(&pair, 1))
         }
         "repartition" => records.repartition(node.get("partitions")?),
         "per_task" => records.per_task(),

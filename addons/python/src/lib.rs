@@ -27,6 +27,7 @@ mod context;
 mod convert;
 mod details;
 mod documents;
+mod entities;
 mod events;
 mod files;
 mod function;

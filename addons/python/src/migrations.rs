@@ -15,14 +15,14 @@ use crate::tables::Table;
 
 #[derive(Clone)]
 pub(crate) struct Migration {
-    version: u32,
+    pub(crate) version: u32,
     function: Function,
     is_last: bool,
 }
 
 impl Migration {
     /// Returns the migrations of a node, the oldest first.
-    fn all_of(node: &Arguments<'_>, argument: &str) -> Result<Vec<Migration>> {
+    pub(crate) fn all_of(node: &Arguments<'_>, argument: &str) -> Result<Vec<Migration>> {
         let steps: Vec<(u32, Bound<'_, PyAny>)> = node.optional(argument)?.unwrap_or_default();
         let last = steps.last().map(|(version, _)| *version);
         let migration = |(version, function): (u32, Bound<'_, PyAny>)| Migration {

@@ -12,6 +12,7 @@ use pyo3::types::PyList;
 
 use crate::collections::{Entries, HashedPairs, SortedPairs, lend};
 use crate::convert::{self, Encoder};
+use crate::entities::AnyEntity;
 use crate::function::{Function, detached};
 use crate::futures::poll_once;
 use crate::gil::DroppedDetached;
@@ -115,10 +116,19 @@ impl State {
     }
 
     fn lend<C: Collection + Entries>(&self, key: &Datum, function: Function) -> Result<Datum> {
-        let (state, read) =
-            (&**self.0 as &dyn std::any::Any, move |collection: &mut C| lend(collection, &function, &[]));
-        let state = state.downcast_ref::<LiveState<Datum, CollectionSize>>();
-        state.ok_or_else(|| crate::arguments::unknown("read"))?.read(key, read)?
+        self.of_type::<CollectionSize>()?.read(key, move |collection: &mut C| lend(collection, &function, &[]))?
+    }
+
+    fn lend_entity(&self, key: &Datum, function: Function) -> Result<Datum> {
+        let read = move |entity: &mut AnyEntity| {
+            let value = std::mem::take(&mut entity.value);
+            lend(entity, &function, &[("", &value)])
+        };
+        self.of_type::<Datum>()?.read(key, read)?
+    }
+
+    fn of_type<S: StateType>(&self) -> Result<&LiveState<Datum, S>> {
+        (&**self.0 as &dyn std::any::Any).downcast_ref().ok_or_else(|| crate::arguments::unknown("read"))
     }
 
     fn typed<K: KeyType + Sync, S: StateType>(running: &millpond::Running, name: &str) -> Result<State> {
@@ -147,6 +157,7 @@ impl State {
         let lend = match kind {
             "Map" => State::lend::<HashedPairs>,
             "SortedMap" => State::lend::<SortedPairs>,
+            "Entity" => State::lend_entity,
             _ => State::lend::<List<Datum>>,
         };
         let key = Encoder::default().datum(&key)?;

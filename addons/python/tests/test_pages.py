@@ -36,6 +36,7 @@ PAGES = [
     "docs/ml/offline.md",
     "docs/operators/calls.md",
     "docs/operators/collections.md",
+    "docs/operators/entities.md",
     "docs/operators/file-formats.md",
     "docs/operators/files.md",
     "docs/operators/output.md",

@@ -21,6 +21,7 @@ from millpond.collections import List, Map, SortedMap
 from millpond.connection import KafkaConnection
 from millpond.connectors import FileSink, FileSource, FileTable, Intake, PostgresSink, Sink, SocketSource, Source
 from millpond.context import StreamingContext
+from millpond.entities import Entities, Entity, EntityCall
 from millpond.errors import (
     ConfigurationError,
     DeadLetter,
@@ -52,7 +53,7 @@ from millpond.schemas import Schema, SchemaFormat, SchemaRegistry
 from millpond.state import LiveState
 from millpond.state_tables import StateTables
 from millpond.streams import DStream
-from millpond.tables import Table
+from millpond.tables import Lookup, Table
 from millpond.views import View
 
 __all__ = [
@@ -70,6 +71,9 @@ __all__ = [
     "DStream",
     "DeadLetter",
     "DeltaSink",
+    "Entities",
+    "Entity",
+    "EntityCall",
     "Error",
     "EventStream",
     "Failed",
@@ -94,6 +98,7 @@ __all__ = [
     "Late",
     "List",
     "LiveState",
+    "Lookup",
     "Map",
     "MqttSource",
     "Need",

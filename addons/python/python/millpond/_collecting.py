@@ -10,6 +10,7 @@ from typing import TYPE_CHECKING, Any, cast
 from millpond import _millpond
 from millpond._distinct import distinct, watch
 from millpond._functions import checked
+from millpond._types import Duration, milliseconds
 from millpond.collections import Collection, List, Map, SortedMap
 
 if TYPE_CHECKING:
@@ -47,12 +48,8 @@ def _comparable(rank: Any) -> tuple[Any, ...]:
     return () if rank is None or rank != rank else (rank,)
 
 
-def lending(kind: type[Collection], function: Callable[[Any, Any, Any], Any]) -> dict[str, Any]:
-    """Returns the arguments of a node that calls a function with the collection of each key."""
-    kind = getattr(kind, "__origin__", kind)
-    if kind not in KINDS.values():
-        raise TypeError(f"map_with_collection needs millpond.Map, SortedMap or List after its name, but it got {kind!r}")
-    checked(function, "map_with_collection")
+def first_checks() -> Callable[[object], bool]:
+    """Returns a function that says whether the map of a key has yet to be searched for changed classes."""
     checked_keys: set[int] = set()
 
     def is_first_check(key: object) -> bool:
@@ -60,6 +57,17 @@ def lending(kind: type[Collection], function: Callable[[Any, Any, Any], Any]) ->
             return False
         checked_keys.add(mark)
         return True
+
+    return is_first_check
+
+
+def lending(kind: type[Collection], function: Callable[[Any, Any, Any], Any]) -> dict[str, Any]:
+    """Returns the arguments of a node that calls a function with the collection of each key."""
+    kind = getattr(kind, "__origin__", kind)
+    if kind not in KINDS.values():
+        raise TypeError(f"map_with_collection needs millpond.Map, SortedMap or List after its name, but it got {kind!r}")
+    checked(function, "map_with_collection")
+    is_first_check = first_checks()
 
     def call(lent: _millpond.Lent, arguments: list[Any]) -> list[Any]:
         key, value, time_ms = arguments
@@ -76,12 +84,22 @@ class Collecting[T]:
     def _pairs(self) -> DStream[Any]:
         return cast("DStream[Any]", self)
 
-    def _collected(self, operator: str, name: str, **arguments: Any) -> DStream[Any]:
+    def _with_any_keys(self, shuffle: str) -> DStream[Any]:
         """Collections have keys of any type. Those are in other tasks than keys of one type, so such pairs are shuffled again."""
         pairs = self._pairs()
-        if pairs._plan.is_shared and pairs._node.is_placed_by_type():
-            pairs = pairs._of(pairs._keyed("any")).shuffle(f"{name}-keys")
-        return pairs._by_key(operator, object, name=name, **arguments)
+        is_misplaced = pairs._plan.is_shared and pairs._node.is_placed_by_type()
+        return pairs._of(pairs._keyed("any")).shuffle(shuffle) if is_misplaced else pairs
+
+    def _collected(self, operator: str, name: str, **arguments: Any) -> DStream[Any]:
+        return self._with_any_keys(f"{name}-keys")._by_key(operator, object, name=name, **arguments)
+
+    def drop_duplicates(self, name: str, identify: Callable[[T], object], retention: Duration) -> DStream[T]:
+        """Keeps the first record with each result of `identify`, in order. An id is forgotten once it has not come for `retention`.
+
+        In a `Cluster`, the records pass through a shuffle by their ids, where those with different ids can overtake each other.
+        """
+        pairs = self._pairs().key_by(checked(identify, "drop_duplicates"))
+        return pairs._then("drop_duplicates", name=name, retention=milliseconds(retention, "retention"))
 
     def map_with_collection[K, V](
         self: Collecting[tuple[K, V]], name: str, kind: type[Collection], function: Callable[[K, V, Any], Any]

@@ -388,7 +388,7 @@ class State[S]:
         self._state, self._changed = None, True
 
     def set_timer(self, at: datetime | int) -> None:
-        """Asks for a call without a value at this time, in milliseconds since 1970. On batch time this needs `timers=True`."""
+        """Asks for a call without a value at this time, in milliseconds since 1970."""
         self._timers.append((epoch_ms(at), 1))
 
     def cancel_timer(self, at: datetime | int) -> None:

@@ -94,6 +94,7 @@ class Lent:
         key: object = None,
         value: object = None,
         until_ms: int | None = None,
+        part: int = 0,
     ) -> Any: ...
 
 @final

@@ -44,7 +44,7 @@ class Node:
     routes: tuple[_omitted.Route, ...] = ()
     """Set if its records can have Debezium's placeholders."""
     more: list[Node] = field(default_factory=list)
-    """The inputs of a query."""
+    """The further inputs of a query or of entities."""
     row_type: RowType | None = None
     has_declared_columns: bool = False
 
@@ -86,6 +86,8 @@ class Plan:
         self.nodes: list[Node] = []
         self.is_shared = is_shared
         """Whether the application runs in a cluster."""
+        self.lookups: list[Node] = []
+        """The tables that entities can read."""
         self.callers: _version.Callers = {}
         """In a cluster, the code that has added nodes."""
         self.loop: asyncio.AbstractEventLoop | None = None

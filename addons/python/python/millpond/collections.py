@@ -1,6 +1,7 @@
-"""`Map`, `SortedMap` and `List`: what `DStream.map_with_collection` keeps for each key. They can be larger than memory."""
+"""`Map`, `SortedMap` and `List`: what `map_with_collection` and an `Entity` keep for each key. They can be larger than memory."""
 
 import copy
+import functools
 import gc
 import sys
 from bisect import bisect_left
@@ -34,10 +35,13 @@ def _is_in_use(owner: object) -> bool:
 class Collection:
     """The entries of one key during one call. A value that the call changes in place is stored too, as in a dict or a list."""
 
-    def __init__(self, lent: _millpond.Lent, time_ms: int, is_first_check: Callable[[], bool] = lambda: True) -> None:
+    def __init__(
+        self, lent: _millpond.Lent, time_ms: int, is_first_check: Callable[[], bool] = lambda: True, part: int = 0
+    ) -> None:
         self.time_ms = time_ms
         """The time of the batch, in milliseconds since 1970."""
-        self._ask, self._is_first_check = lent.ask, is_first_check
+        self._ask: Callable[..., Any] = functools.partial(lent.ask, part=part) if part else lent.ask
+        self._is_first_check = is_first_check
         # By place, the mutable values that the function has seen, with their stored bytes.
         self._watched: dict[Any, tuple[Any, bytes]] = {}
         self._limit = _WATCHED

@@ -30,6 +30,7 @@ from millpond._plan import Node, Plan, RowType
 from millpond._stream import Stream
 from millpond._types import Duration, milliseconds
 from millpond.connectors import Path, Settings, Source, as_list, as_texts
+from millpond.entities import Entities, Entity
 from millpond.errors import ConfigurationError, DeadLetter
 from millpond.inputs import Channel, Queue, Requests
 from millpond.kafka import Cluster, CoPartitioned, KafkaRecord, KafkaSource, Keyed
@@ -215,6 +216,10 @@ class StreamingContext:
         parsed.row_type = _row_type(source, record_type)
         parsed.routes = (route,) if route else ()
         return DStream(self._plan, parsed)
+
+    def entities[E: Entity](self, name: str, entity: type[E]) -> Entities[E]:
+        """Begins an operator that keeps an `Entity` for each key. It can take over the states of a `map_with_state` with this name."""
+        return Entities(self._plan, name, entity)
 
     def table[T](
         self, name: str, source: KafkaSource | Keyed | PostgresSource | Channel[Any] | Queue[Any], row_type: type[T]

@@ -208,7 +208,7 @@ class Running:
         is_count = node.operator == "reduce_state" and node.arguments["function"] == "count"
         kind = node.arguments.get("kind")
         key_type = "collection" if kind else node.input.key_type or "any"
-        return LiveState(self._native.state(node.arguments["name"], key_type, is_count), self, kind)
+        return LiveState(self._native.state(node.arguments["name"], key_type, is_count), self, kind, node.arguments.get("layout"))
 
 
 def _next_of(events: SimpleQueue[str]) -> str:

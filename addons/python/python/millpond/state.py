@@ -12,6 +12,7 @@ from millpond import _loops, _millpond, _notebook, _process
 from millpond._collecting import KINDS
 
 if TYPE_CHECKING:
+    from millpond.entities import Layout
     from millpond.running import Running
 
 
@@ -25,8 +26,10 @@ class LiveState[K, S]:
     raises an error that names its owner. `read` always needs the key in this process.
     """
 
-    def __init__(self, native: _millpond.State, running: Running, kind: str | None = None) -> None:
-        self._native, self._running, self._kind = native, running, kind
+    def __init__(
+        self, native: _millpond.State, running: Running, kind: str | None = None, layout: Layout[Any] | None = None
+    ) -> None:
+        self._native, self._running, self._kind, self._layout = native, running, kind, layout
 
     def get(self, key: K) -> S | None:
         """Returns the state of a key, or None."""
@@ -49,26 +52,33 @@ class LiveState[K, S]:
         return found[0]
 
     def read[R](self, key: K, function: Callable[[Any], R]) -> R:
-        """Calls a function, such as `dict` or `len`, with the collection of a key. The other methods see only its size.
+        """Calls a function, such as `dict` or `len`, with the collection of a key, or with its `Entity`.
+
+        The other methods see only the size of a collection, and the value of an entity.
 
         The function runs between two batches, so the next one waits for it. Its changes are undone. If another process of a
-        cluster has the key, it gets a copy of the collection, which may have 32 MiB.
+        cluster has the key, it gets a copy, which may have 32 MiB.
         """
         _process.enter()
-        if self._kind is None or self._kind not in KINDS:
-            raise TypeError("read() is for the state of map_with_collection. Use get()")
-        kind, time_ms = KINDS[self._kind], self._running.progress().committed_ms
+        kind, layout, time_ms = self._kind or "Entity", self._layout, self._running.progress().committed_ms
+        if layout is None and kind not in KINDS:
+            raise TypeError("read() is for the state of map_with_collection and of entities. Use get()")
         outcomes: list[Future[R]] = []
 
-        def call(lent: _millpond.Lent, _: object) -> None:
+        def contents(lent: _millpond.Lent, value: object = None) -> object:
+            if layout is None:
+                return KINDS[kind](lent, time_ms)
+            return layout.assemble(lent, layout.first() if value is None else value, time_ms, lambda _: True)
+
+        def call(lent: _millpond.Lent, arguments: list[object]) -> None:
             # A recovery can ask again.
             outcomes.append(Future())
             try:
-                outcomes[-1].set_result(function(kind(lent, time_ms)))
+                outcomes[-1].set_result(function(contents(lent, *arguments)))
             except Exception as error:
                 outcomes[-1].set_exception(error)
 
-        self._native.read(self._kind, key, call)
+        self._native.read(kind, key, call)
         return outcomes[-1].result()
 
     def items(self, limit: int | None = None) -> list[tuple[K, S]]:

@@ -491,8 +491,8 @@ class DStream[T](Outside[T], Collecting[T]):
     ) -> DStream[U]:
         """Calls `function(key, value, state)` for each record, and returns the results that are not None.
 
-        A key without records for `timeout` gets a last call without a value, and is removed. With `timers`, `State.set_timer` asks
-        for such calls instead.
+        A key without records for `timeout` gets a last call without a value, and is removed. `State.set_timer` asks for
+        further such calls. With `timers`, each of those gets the batch of its own time, also after downtime.
         """
         call = _functions.with_state(function)
         if _codec.PICKLED:

@@ -134,6 +134,15 @@ class Table[K, R](Stream):
             self._node.arguments["valid_from"] = lambda row: epoch_ms(time(row))
         return self
 
+    def lookup(self) -> Lookup[K, R]:
+        """Lets the entities that are described after this call read any row with `EntityCall.row`. Their input waits for the table.
+
+        In a `Cluster`, each task keeps a copy of the whole table, which is a batch or two behind.
+        """
+        if self._node not in self._plan.lookups:
+            self._plan.lookups.append(self._node)
+        return Lookup(self._plan.lookups.index(self._node))
+
     def latest(self) -> LatestRows[K, R]:
         """Makes `EventStream.join_table` find the newest row, whatever the time of the record is. Downtime can change its results."""
         return LatestRows(self)
@@ -190,6 +199,13 @@ class Table[K, R](Stream):
         """Sets the version of the rows, like `DStream.schema`."""
         self._schema(version, migrate)
         return self
+
+
+class Lookup[K, R]:
+    """Names a table in `EntityCall.row`: see `Table.lookup`."""
+
+    def __init__(self, number: int) -> None:
+        self._number = number
 
 
 class LatestRows[K, R]:

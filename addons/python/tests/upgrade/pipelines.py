@@ -94,6 +94,28 @@ def calendar(pairs):
     yield events.calendar("day", "Europe/Berlin").count("days").with_time().into_stream()
 
 
+def entities(pairs, app):
+    class Seen(mp.Entity):
+        total: int = 0
+        values: mp.List[int]
+        digits: mp.Map[int, int]
+
+    newest = pairs.to_table("newest").lookup()
+
+    def show(call, seen):
+        call.emit((call.key, call.timer_ms, seen.total, list(seen.values), dict(seen.digits)))
+
+    def note(call, value, seen):
+        seen.total += value + (call.row(newest, "a") or 0)
+        seen.values.append(value)
+        seen.digits[value % 10] = value
+        call.set_timer(call.time_ms + 2 * INTERVAL * 1000)
+        show(call, seen)
+
+    yield app.entities("entities", Seen).on(pairs, note).on_timer(show).on_timeout(5 * INTERVAL, show).results(tuple)
+    yield pairs.drop_duplicates("drop_duplicates", lambda pair: pair[0], 5 * INTERVAL)
+
+
 def tables(updates):
     yield updates.map(lambda pair: ("e", pair)).left_join_table(updates.to_table("copy"))
 
@@ -238,7 +260,7 @@ EQUAL_KEYS = [19, 19.0, 19.0, *map(datetime.fromisoformat, ["2024-01-01T12:00+00
 PIPELINES = {
     **{
         one.__name__: (one, PAIRS)
-        for one in [batch_time, event_time, calendar, long_lists, calls, changes, collections, groups, views]
+        for one in [batch_time, event_time, calendar, long_lists, calls, changes, collections, groups, views, entities]
     },
     "equal_keys": (equal_keys, [EQUAL_KEYS] * 6),
     "structs": (structs, SALES),
@@ -250,7 +272,7 @@ PIPELINES = {
 
 
 def streams_of(app, name, records):
-    return views(records, app) if name == "views" else PIPELINES[name][0](records)
+    return PIPELINES[name][0](records, app) if name in ("views", "entities") else PIPELINES[name][0](records)
 
 
 def describe(app, name, channel, on_batch=lambda time_ms: None):
