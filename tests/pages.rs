@@ -39,6 +39,9 @@ struct TableOperators;
 #[doc = include_str!("../docs/operators/collections.md")]
 struct Collections;
 
+#[doc = include_str!("../docs/operators/entities.md")]
+struct Entities;
+
 #[doc = include_str!("../docs/operators/windows.md")]
 struct Windows;
 
