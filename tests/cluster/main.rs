@@ -12,6 +12,7 @@ mod sinks;
 mod support;
 mod tasks;
 mod through;
+mod trailing;
 
 use millpond::extend::OneTask;
 use std::collections::BTreeMap;

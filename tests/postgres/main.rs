@@ -6,6 +6,7 @@ mod refusals;
 mod rows;
 mod targets;
 mod tls;
+mod trailing;
 mod transactions;
 mod upserts;
 mod values;

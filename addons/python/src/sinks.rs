@@ -36,7 +36,7 @@ pub(crate) fn add(stream: Stream<'_>, node: &Arguments<'_>, is_test: bool) -> Re
         _ if sink.part("value_format")?.or(sink.part("key_format")?).is_some() => Target::Schema,
         _ => Target::Values,
     };
-    let upsert = sink.optional("upsert")?;
+    let (upsert, trailing_limit_bytes) = (sink.optional("upsert")?, sink.optional("trailing_limit_bytes")?);
     let (batch_header, is_mirror, deletes) =
         (sink.optional("batch_header")?, sink.flag("mirror")?, sink.flag("deletes")?);
     let (own_json, has_value_schema) = (sink.flag("own_json")?, sink.part("value_format")?.is_some());
@@ -50,6 +50,7 @@ pub(crate) fn add(stream: Stream<'_>, node: &Arguments<'_>, is_test: bool) -> Re
         }
         _ => (connect(&sink, format)?, None, None),
     };
+    let sink = MayTrail(sink, trailing_limit_bytes);
     let takes_json = whole.as_ref().is_none_or(|whole| whole.takes_json);
     let writers = match format {
         Format::Csv => "CELLS",
@@ -101,6 +102,19 @@ pub(crate) struct AnySink(pub(crate) (Box<dyn Sink>, bool));
 impl IntoSink for AnySink {
     fn into_sink(self) -> (Box<dyn Sink>, bool) {
         self.0
+    }
+}
+
+/// A sink, and the limit of its output if it trails.
+struct MayTrail(AnySink, Option<u64>);
+
+impl IntoSink for MayTrail {
+    fn into_sink(self) -> (Box<dyn Sink>, bool) {
+        self.0.into_sink()
+    }
+
+    fn trailing_limit_bytes(&self) -> Option<u64> {
+        self.1
     }
 }
 

@@ -79,6 +79,7 @@ pub(crate) fn apply<'g>(operator: &str, node: &Arguments<'_>, streams: &mut Stre
                 let time_ms = move |row: &Datum| or_fail(time.of_values(["row"], [row])).as_i64().unwrap_or(0);
                 table.valid_from(move |row| time_ms(row).unsigned_abs()).into()
             })?;
+            let table = node.set_flag(table, "loaded_once", Table::loaded_once)?;
             let table = node.set_flag(table, "hidden", Table::hidden)?;
             let table = node.set_flag(table, "served", Table::served)?;
             return Ok(Stream::Table(Rc::new(migrations::add_to_table(table, node)?)));

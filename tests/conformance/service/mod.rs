@@ -15,6 +15,7 @@ mod requests;
 mod starts;
 mod store;
 mod table_loads;
+mod trailing;
 mod upgrades;
 mod wrong_clocks;
 

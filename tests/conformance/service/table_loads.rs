@@ -109,3 +109,25 @@ fn a_new_table_of_a_source_that_has_read_rows_is_refused_unless_that_is_accepted
     drop(Life::with(&bench, Builder::accept_changed_program, &pipeline));
     Life::start(&bench, &pipeline).batch(&[]);
 }
+
+#[test]
+fn a_table_that_is_loaded_once_is_waited_for_only_until_then() {
+    let bench = Bench::new();
+    let (rows, records) = (queue_of(vec![vec![(1, 10)], vec![(2, 20)]]), queue_of(vec![vec![(2, 0)]]));
+    let life = |batches| {
+        let running = bench.start(|graph| {
+            let rows = graph.source("rows", Timed { queue: source(&rows), plans: 0, obeys_limit: true });
+            let table = rows.map(|(key, row)| (key, Some(row))).to_table("known").loaded_once();
+            let joined = graph.source("in", source(&records)).left_join_table(&table);
+            joined.map(|(_, (_, row)): (u64, (u64, _))| row).sink("out", bench.collection.sink());
+            Ok(())
+        });
+        (0..batches).for_each(|_| bench.tick(&running));
+        running.stop().unwrap();
+        output::<Option<u64>>(&bench.collection, "out")
+    };
+    assert_eq!(life(1), []);
+    assert_eq!(life(2), [Some(20)]);
+    records.push(vec![(1, 0)]);
+    assert_eq!(life(1), [Some(20), Some(10)]);
+}

@@ -2,10 +2,11 @@
 
 from __future__ import annotations
 
+import copy
 import os
 import re
 from collections.abc import Callable, Mapping, Sequence
-from typing import TYPE_CHECKING, Any, Literal, TypedDict
+from typing import TYPE_CHECKING, Any, Literal, Self, TypedDict
 
 from millpond._types import Duration, milliseconds
 
@@ -29,6 +30,15 @@ class Sink:
     """Where results go. It commits the output of each batch together with its position."""
 
     _arguments: dict[str, Any]
+
+    def trailing(self, *, limit_bytes: int = 1 << 30) -> Self:
+        """Returns this sink as one that commits behind the pipeline, so that batches, answers and starts do not wait for it.
+
+        Its output arrives exactly once and in order. While `limit_bytes` of it wait, all sources are held back.
+        """
+        sink = copy.copy(self)
+        sink._arguments = self._arguments | {"trailing_limit_bytes": positive("limit_bytes", limit_bytes)}
+        return sink
 
 
 def as_texts(settings: Settings | None) -> dict[str, str]:

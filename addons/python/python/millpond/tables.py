@@ -187,12 +187,17 @@ class Table[K, R](Stream):
 
     def loaded_first(self) -> Table[K, R]:
         """Makes joins wait until the table is loaded even with `align_sources`."""
-        self._node.arguments["waits"] = True
+        self._node.arguments |= {"waits": True, "loaded_once": False}
+        return self
+
+    def loaded_once(self) -> Table[K, R]:
+        """Makes joins wait only until the table has been loaded once. After a later start they use the stored rows."""
+        self._node.arguments["loaded_once"] = True
         return self
 
     def without_waiting(self) -> Table[K, R]:
         """Lets joins run while the table is loading or out of reach. They miss the rows that have not arrived."""
-        self._node.arguments["waits"] = False
+        self._node.arguments |= {"waits": False, "loaded_once": False}
         return self
 
     def schema(self, version: int, migrate: Callable[[Any], R]) -> Table[K, R]:

@@ -10,12 +10,14 @@ mod format;
 mod mirror;
 mod records;
 mod stored;
+mod trailing;
 
 pub use cursor::Cursor;
 pub use encode::{Encode, Encoded, EncodedSink, Json, KeyValue, KeyedJson, Text, ValueOnly};
 pub use format::{Binary, Format, is_option};
 pub use mirror::{EncodeRow, Mirror};
 pub use records::{RecordView, RecordWriter, Records};
+pub use trailing::{Trailing, trailing};
 
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -300,7 +302,7 @@ pub fn at_least_once<S>(sink: S) -> AtLeastOnce<S> {
     AtLeastOnce(sink)
 }
 
-/// What the `sink` methods of a stream accept: a [`Sink`], or one wrapped by [`at_least_once`].
+/// What the `sink` methods of a stream accept: a [`Sink`], or one wrapped by [`at_least_once`] or [`trailing`].
 pub trait IntoSink {
     /// Returns the sink, and whether at-least-once delivery is accepted.
     fn into_sink(self) -> (Box<dyn Sink>, bool);
@@ -308,6 +310,11 @@ pub trait IntoSink {
     /// Returns [`SinkCapabilities::has_tombstones`].
     fn takes_tombstones(&self) -> bool {
         false
+    }
+
+    /// Returns [`Trailing::limit_bytes`], if the sink trails.
+    fn trailing_limit_bytes(&self) -> Option<u64> {
+        None
     }
 }
 

@@ -1,11 +1,12 @@
 //! Asks the sources and sinks of a pipeline what they need from their servers.
 
-use millpond_connector::cluster::TaskStorage;
+use millpond_connector::cluster::{Task, TaskStorage};
 use millpond_connector::guard::Place;
 use millpond_connector::{Needs, Result};
 
 use super::builder::Builder;
 use super::{DescribeOnce, described};
+use crate::graph::parts::trailing_task;
 use crate::graph::{Graph, Replace};
 use crate::protocol::settings::Settings;
 
@@ -36,11 +37,13 @@ pub(crate) fn needs(
     let incidents = settings.incidents();
     settings.validate()?;
     let (parts, mut needs) = (described(&mut settings, &incidents, storage, Replace::default(), describe)?, Vec::new());
-    let id = storage.map_or(settings.application, |storage| storage.task.id());
+    let task = storage.map_or_else(|| Task::only(settings.application), |storage| storage.task.clone());
+    let id = task.id();
     for source in &parts.graph.sources {
         needs.extend(source.needs(&id).map_err(|error| error.context(format!("source `{}`", source.name())))?);
     }
-    for entry in &parts.graph.sinks {
+    let trailing = parts.graph.trailing.iter().map(|entry| (entry, trailing_task(&task, &entry.name).id()));
+    for (entry, id) in parts.graph.sinks.iter().map(|entry| (entry, id.clone())).chain(trailing) {
         let asked = entry.sink.ask(Place::SinkDescribe, |sink| sink.needs(&id))?;
         needs.extend(asked.map_err(|error| error.context(format!("sink `{}`", entry.name)))?);
     }

@@ -210,14 +210,14 @@ pub(crate) fn described(
 
 /// Checks that sources and sinks can provide the requested guarantees.
 fn check_guarantees(parts: &Program) -> Result<()> {
-    for entry in &parts.graph.sinks {
+    for entry in parts.graph.all_sinks() {
         let guarantee = entry.sink.ask(Place::SinkDescribe, |sink| sink.guarantee());
         let guarantee = guarantee.map_err(|error| error.context(format!("sink `{}`", entry.name)))?;
         if guarantee == Guarantee::AtLeastOnce && !entry.at_least_once {
             return Err(refuse_at_least_once(&entry.name));
         }
     }
-    let exact = parts.graph.sinks.iter().find(|entry| !entry.at_least_once);
+    let exact = parts.graph.all_sinks().find(|entry| !entry.at_least_once);
     let forgetful = parts.graph.sources.iter().find(|source| source.replay() == Replay::None);
     match (exact, forgetful) {
         (Some(sink), Some(source)) => Err(Error::configuration(format!(

@@ -14,6 +14,8 @@ pub(crate) const GATHERED: &str = "[gathered]";
 pub(crate) const VIEW_PART: &str = ".sql-";
 /// The kind of the part that says how a view reads stored rows. Pairs of hashes follow: what is read, and as what.
 pub(crate) const READINGS: &str = "readings";
+/// Marks a sink that commits behind the pipeline.
+pub(crate) const TRAILING: &str = "[trailing]";
 /// Precedes the number of best values that an operator keeps.
 const TOP: &str = " [top ";
 
@@ -55,6 +57,11 @@ impl Fingerprint {
     /// Returns the first word of a part's description: `kafka` for `kafka source orders`.
     pub(crate) fn kind_of(&self, name: &str) -> Option<&str> {
         self.0.get(name)?.split(' ').next()
+    }
+
+    /// Returns whether a part is a trailing sink.
+    pub(crate) fn trails(&self, name: &str) -> bool {
+        self.0.get(name).and_then(|what| what.strip_prefix("sink ")).is_some_and(|rest| rest.starts_with(TRAILING))
     }
 
     /// Returns the kind and the inputs of a table that is made of others.

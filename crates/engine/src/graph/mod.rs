@@ -415,6 +415,22 @@ impl Graph<'_> {
         (name, parts.sinks.len() - 1, self.described.replace.keep_values)
     }
 
+    /// Returns whether a sink may commit behind the pipeline. A test that replaces it expects the output with its batch.
+    pub(crate) fn lets_sinks_trail(&self) -> bool {
+        self.described.replace.sink.is_none()
+    }
+
+    pub(crate) fn add_trailing_sink(
+        &self,
+        name: &str,
+        (sink, at_least_once): (Box<dyn Sink>, bool),
+        upstream: &[Arc<str>],
+    ) -> Arc<str> {
+        let name = self.name(name, "sink", fingerprint::TRAILING, upstream);
+        self.parts().trailing.push(SinkEntry { name: name.clone(), sink: UserCode::new(sink), at_least_once });
+        name
+    }
+
     /// Returns whether a test feeds the sources, and keeps the records of the sinks.
     pub(crate) fn is_under_test(&self) -> bool {
         self.described.replace.keep_values && self.described.replace.source.is_some()

@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
+use millpond_connector::cluster::Task;
 use millpond_connector::error::{Error, Result};
 use millpond_connector::guard::UserCode;
 use millpond_connector::incidents::Incidents;
@@ -28,6 +29,8 @@ pub(crate) struct GraphParts {
     pub(crate) joins: Vec<super::key_forms::JoinedKeys>,
     pub(crate) on_input_rules: Option<super::input_rules::OnInputRules>,
     pub(crate) sinks: Vec<SinkEntry>,
+    /// The sinks that commit behind the pipeline. They are not in `sinks`.
+    pub(crate) trailing: Vec<SinkEntry>,
     pub(crate) shared_by_sinks: Arc<Shared>,
     /// The id of this start, if the sinks have got it before the log was read.
     pub(crate) run: Option<[u8; 16]>,
@@ -70,7 +73,16 @@ pub(crate) struct SinkEntry {
     pub(crate) at_least_once: bool,
 }
 
+/// Returns the task as which a trailing sink meets its server. It has transactions and fences of its own, so it needs an id of its own.
+pub(crate) fn trailing_task(task: &Task, sink: &str) -> Task {
+    Task { application: format!("{}.{sink}", task.application), ..task.clone() }
+}
+
 impl GraphParts {
+    pub(crate) fn all_sinks(&self) -> impl Iterator<Item = &SinkEntry> {
+        self.sinks.iter().chain(&self.trailing)
+    }
+
     /// Returns whether the program has called `accept_changed_program`.
     pub(crate) fn accepts_change(&self) -> bool {
         self.shared_by_sinks.get::<AcceptsChange>().0.get().is_some()

@@ -169,7 +169,7 @@ impl Running {
 
     /// Waits until all pushes that have returned so far are committed, and returns their batch. Reads of [`state`](Self::state) then include them.
     ///
-    /// In a cluster, it covers all tasks and their shuffles, and needs `peers`.
+    /// It also waits for trailing sinks. In a cluster, it covers all tasks and their shuffles, and needs `peers`.
     ///
     /// # Errors
     /// [`Retry`](millpond_connector::ErrorKind::Retry) after `timeout`, or the error that stopped the context. Pushes that go `through`

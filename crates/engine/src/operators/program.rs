@@ -84,6 +84,8 @@ pub(crate) struct ShuffleParts {
 pub(crate) struct CallParts {
     pub(crate) outside: Arc<CallBook>,
     pub(crate) after_commit: Vec<Arc<dyn AfterCommit>>,
+    /// One for each trailing sink, in their order.
+    pub(crate) trails: Vec<Arc<super::output::trail::Trail>>,
     /// The limit of each operator that makes its batch wait for calls.
     pub(crate) in_flight: Vec<u64>,
     /// The sources whose records are answered.

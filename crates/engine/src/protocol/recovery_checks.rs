@@ -151,6 +151,62 @@ impl Stored<'_> {
     }
 }
 
+/// What a start knows about its directory, against which the cursor of a trailing sink is checked whenever that can be reached.
+pub(crate) struct Origin {
+    pub(crate) directory: String,
+    pub(crate) deployment: [u8; 16],
+    pub(crate) run: [u8; 16],
+    pub(crate) runs: Vec<[u8; 16]>,
+    pub(crate) zero: BatchTime,
+    /// P at the start.
+    pub(crate) planned: BatchTime,
+    /// The sink may have the cursor of another deployment (H25).
+    pub(crate) may_take_over: bool,
+}
+
+impl Origin {
+    /// Returns the batch of a cursor that belongs to this directory (H2). `known` is the newest one that the sink has had.
+    pub(crate) fn check_peeked(
+        &self,
+        sink: &str,
+        cursor: Option<Cursor>,
+        known: Option<BatchTime>,
+    ) -> Result<Option<BatchTime>> {
+        let Some(cursor) = cursor else { return Ok(None) };
+        let is_earlier =
+            cursor.batch <= self.planned && (self.runs.contains(&cursor.run) || self.runs.len() >= MAX_RUNS);
+        let whose = match cursor.deployment == self.deployment {
+            true if cursor.run == self.run || is_earlier => return Ok(Some(cursor.batch)),
+            false if self.may_take_over && known.is_none() => return Ok(None),
+            true => "a newer copy of",
+            false => "another directory than",
+        };
+        let what = format!(
+            "sink `{sink}` has committed batch {} for {whose} {}. Go back to the directory that has run last, or start with a new \
+             application id and a new directory",
+            cursor.batch, self.directory
+        );
+        Err(Error::new(ErrorKind::Restore, what))
+    }
+
+    /// Like [`check_peeked`](Self::check_peeked), after the fence. The sink must not have lost anything (H3).
+    pub(crate) fn check_fenced(
+        &self,
+        sink: &str,
+        cursor: Option<Cursor>,
+        known: Option<BatchTime>,
+    ) -> Result<Option<BatchTime>> {
+        let found = self.check_peeked(sink, cursor, known)?;
+        let Some(known) = known.filter(|known| found < Some(*known)) else { return Ok(found) };
+        let what = format!(
+            "sink `{sink}` has lost output: it had committed batch {known}, and its cursor is older or gone. Restore the sink's data, or \
+             start with a new application id and a new directory instead of {}",
+            self.directory
+        );
+        Err(Error::new(ErrorKind::Restore, what))
+    }
+}
+
 /// Checks that the manifest belongs to this application.
 pub(crate) fn check_manifest(directory: &str, manifest: &Manifest, application: &str, interval_ms: u64) -> Result<()> {
     if manifest.application != application {

@@ -23,6 +23,7 @@ use crate::graph::fingerprint::{Fingerprint, of_view};
 use crate::graph::parts::SinkEntry;
 use crate::operators::calls::ANSWERS;
 use crate::operators::event_time::progress::PROGRESS;
+use crate::operators::output::trail::TRAIL;
 use crate::operators::program::Program;
 use crate::operators::shuffle::inbox::{INHERITED, Inbox};
 use crate::operators::state::{AnyOperator, is_dispensable};
@@ -101,7 +102,19 @@ pub(crate) fn check_removable(
     {
         return Ok(());
     }
+    if operator.name.ends_with(TRAIL) {
+        return check_delivered(operator);
+    }
     Err(not_removed("operator", name, &format!("keeps {keys} keys in {place}, but is not in the program any more")))
+}
+
+/// Refuses to leave a trail behind that has output. One row is its head.
+pub(crate) fn check_delivered(trail: &OperatorRecord) -> Result<()> {
+    let Some(name) = trail.name.strip_suffix(TRAIL).filter(|_| trail.keys > 1) else { return Ok(()) };
+    Err(Error::configuration(format!(
+        "trailing sink `{name}` may lack output that waits for it. Start the program that ran before, and stop it gracefully while the \
+         sink is reachable; or drop that output: .removed({name:?}) {ON_THE_BUILDER}"
+    )))
 }
 
 pub(crate) fn not_removed(kind: &str, name: &str, what: &str) -> Error {

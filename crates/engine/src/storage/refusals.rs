@@ -1,6 +1,6 @@
 //! Adds the sink for plans to a program, and refuses programs that could not continue on another machine.
 
-use crate::graph::parts::SinkEntry;
+use crate::graph::parts::{SinkEntry, trailing_task};
 use crate::operators::program::Program;
 use millpond_connector::cluster::{Task, TaskStorage};
 use millpond_connector::error::{Error, Result};
@@ -40,8 +40,9 @@ pub(crate) fn prepare(storage: &TaskStorage, parts: &mut Program) -> Result<()> 
 
 /// Tells the sinks that another machine may continue them, and refuses those that cannot follow.
 pub(crate) fn join_sinks(task: &Task, parts: &mut Program) -> Result<()> {
-    for entry in &mut parts.graph.sinks {
-        entry.sink.call(At::SinkDescribe, |sink| sink.join(task))?;
+    let trailing = parts.graph.trailing.iter_mut().map(|entry| (trailing_task(task, &entry.name), entry));
+    for (task, entry) in parts.graph.sinks.iter_mut().map(|entry| (task.clone(), entry)).chain(trailing) {
+        entry.sink.call(At::SinkDescribe, |sink| sink.join(&task))?;
         let is_local = entry.sink.ask(At::SinkDescribe, |sink| sink.is_local());
         if is_local.map_err(|error| error.context(format!("sink `{}`", entry.name)))? {
             return Err(Error::configuration(format!(

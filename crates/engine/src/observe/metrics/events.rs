@@ -217,6 +217,11 @@ impl Metrics {
         self.set(&CLOCK_LEAD, "", seconds(lead_ms));
     }
 
+    pub(crate) fn trailing(&self, sink: &str, lag_ms: u64, bytes: u64) {
+        self.set(&TRAILING_SECONDS, sink, seconds(lag_ms));
+        self.set(&TRAILING_BYTES, sink, bytes as f64);
+    }
+
     /// Takes the failures out of the figures of each operator's calls.
     pub(crate) fn calls(&self, all: &mut BTreeMap<Arc<str>, Figures>) {
         for (operator, figures) in all.iter_mut() {

@@ -66,6 +66,8 @@ families! {
     AWAITED_PARTITIONS: Gauge "millpond_watermark_waits_for_partition" "partition",
         "Number of operators whose watermark waits for this partition.";
     SINK_RECORDS: Counter "millpond_sink_records_total" "sink", "Records that a sink received.";
+    TRAILING_SECONDS: Gauge "millpond_trailing_seconds" "sink", "Age of the oldest output that a trailing sink lacks.";
+    TRAILING_BYTES: Gauge "millpond_trailing_bytes" "sink", "Size of the output that a trailing sink lacks.";
     WAITING_BATCHES: Gauge "millpond_waiting_batches", "Batches that are planned and not committed.";
     MISSED_BATCHES: Gauge "millpond_missed_batches", "Batches that are due and not committed.";
     CURSORS: Gauge "millpond_cursor_timestamp_seconds" "cursor",

@@ -348,9 +348,17 @@ pub(crate) struct OpenCalls {
     pub(crate) limit: usize,
     /// No call begins before another batch: a recovery has dropped the requests, or the outcomes fill their memory.
     pub(crate) needs_batch: bool,
+    /// They stand for the output that waits for a trailing sink, and their numbers count nothing.
+    pub(crate) is_output: bool,
 }
 
 impl OpenCalls {
+    /// Lets a trailing sink hold the sources, get batches and delay a stop as calls do.
+    pub(crate) fn of_output(is_awaited: bool, is_full: bool, needs_batch: bool) -> Self {
+        let (open, limit) = (usize::from(is_awaited), if is_full { 0 } else { usize::MAX });
+        OpenCalls { open, answered: 0, excused: 0, limit, needs_batch, is_output: true }
+    }
+
     /// Returns whether the sources have to wait.
     pub(crate) fn is_full(&self) -> bool {
         self.awaited() >= self.limit
@@ -430,6 +438,7 @@ impl AfterCommit for Outbox {
             limit: self.calls.max_open,
             needs_batch: state.open > 0 && state.resumed_in.is_none()
                 || state.sender.as_ref().is_some_and(Sender::is_clogged),
+            is_output: false,
         })
     }
 }

@@ -2,6 +2,7 @@
 
 pub(crate) mod save;
 pub(crate) mod stand_in;
+pub(crate) mod trail;
 
 use std::any::Any;
 use std::io::Write;
@@ -10,6 +11,7 @@ use std::sync::atomic::AtomicBool;
 
 use serde::Serialize;
 
+use self::trail::Trail;
 use crate::compute::exec::{Stage, Task, run_stages};
 use crate::compute::rdd::{AnyRdd, Rdd, Storage, Untyped, take};
 use crate::graph::output::{BatchOutputs, Output};
@@ -48,9 +50,16 @@ fn chunk_encoder<T: 'static>(
     })
 }
 
+/// Where the records for a sink go.
+enum Way {
+    /// To the sink with this number.
+    Direct(usize),
+    Trailing(Arc<Trail>),
+}
+
 struct SinkOutput {
     name: Arc<str>,
-    number: usize,
+    way: Way,
     keep_values: bool,
     has_tombstones: bool,
     node: crate::graph::stream::Node,
@@ -74,13 +83,22 @@ impl Output for SinkOutput {
     }
 
     fn run(&self, run: &Arc<BatchRun>, outputs: &BatchOutputs) -> Result<()> {
+        match &self.way {
+            Way::Direct(number) => self.encode_for(run, outputs.targets[*number].clone()),
+            Way::Trailing(trail) => trail.compute(&run.env, |target| self.encode_for(run, target)),
+        }
+    }
+}
+
+impl SinkOutput {
+    fn encode_for(&self, run: &Arc<BatchRun>, target: Arc<OutputTarget>) -> Result<()> {
         let stage = SinkStage {
             label: self.name.clone(),
             rdd: self.node.rdd(run)?,
             keep_values: self.keep_values,
             has_tombstones: self.has_tombstones,
             encode: self.encode.clone(),
-            target: outputs.targets[self.number].clone(),
+            target,
             storage: run.env.storage.clone(),
             done: AtomicBool::new(false),
         };
@@ -145,7 +163,7 @@ pub(crate) fn sink_output<T: Send + 'static>(
     encode: impl Fn(&T, BatchTime, &mut Records) -> Result<()> + Send + Sync + 'static,
 ) -> Box<dyn Output> {
     let (node, encode) = (node.cast(), chunk_encoder(None, encode).into());
-    Box::new(SinkOutput { name, number, keep_values: false, has_tombstones: false, node, encode })
+    Box::new(SinkOutput { name, way: Way::Direct(number), keep_values: false, has_tombstones: false, node, encode })
 }
 
 pub(crate) fn encoding_failed(error: impl Into<BoxError>) -> Error {
@@ -228,7 +246,7 @@ impl<'g, T: Serialize + Send + 'static> DStream<'g, T> {
         encode: impl Fn(&T, BatchTime, &mut Records) -> Result<()> + Send + Sync + 'static,
     ) {
         let encode = self.encoder(to_value, encode);
-        self.cast().sink_any(name, sink.takes_tombstones(), sink.into_sink(), encode);
+        self.cast().sink_boxed(name, (sink.takes_tombstones(), sink.trailing_limit_bytes()), sink.into_sink(), encode);
     }
 
     /// Commits each batch's records to a sink, each as a key and a value. See [`sink_records`](DStream::sink_records).
@@ -288,16 +306,35 @@ impl DStream<'_, Untyped> {
         self,
         name: &str,
         has_tombstones: bool,
-        (sink, at_least_once): (Box<dyn Sink>, bool),
+        sink: (Box<dyn Sink>, bool),
+        encode: Box<EncodeChunk>,
+    ) {
+        self.sink_boxed(name, (has_tombstones, None), sink, encode);
+    }
+
+    fn sink_boxed(
+        self,
+        name: &str,
+        (has_tombstones, trailing_limit_bytes): (bool, Option<u64>),
+        sink: (Box<dyn Sink>, bool),
         encode: Box<EncodeChunk>,
     ) {
         self.needs_complete_results();
         if has_tombstones {
             self.graph.with_parts(|parts| parts.removals.needs_removals(&self.upstream));
         }
-        let (name, number, keep_values) = self.graph.add_sink(name, (sink, at_least_once), &self.upstream);
+        let (name, way, keep_values) = match trailing_limit_bytes.filter(|_| self.graph.lets_sinks_trail()) {
+            Some(limit_bytes) => {
+                let trail = Trail::register(&self.graph, name, limit_bytes);
+                (self.graph.add_trailing_sink(name, sink, &self.upstream), Way::Trailing(trail), false)
+            }
+            None => {
+                let (name, number, keep_values) = self.graph.add_sink(name, sink, &self.upstream);
+                (name, Way::Direct(number), keep_values)
+            }
+        };
         self.graph.note_steps(&name, &self.lineage);
-        let output = SinkOutput { name, number, keep_values, has_tombstones, node: self.node(), encode: encode.into() };
+        let output = SinkOutput { name, way, keep_values, has_tombstones, node: self.node(), encode: encode.into() };
         self.graph.add_output(Box::new(output));
     }
 }

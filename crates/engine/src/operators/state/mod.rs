@@ -60,6 +60,7 @@ pub(crate) use pages::{Item, NEVER, Pages, damaged, or_fail};
 pub(crate) use reads::{Access, AnyCollection, ReadState, Readable, ScanStored, Unread, WindowValues};
 pub(crate) use salts::{PartitionKeys, Salts};
 pub(crate) use snapshots::{Gathered, Snapshots};
+pub(crate) use time_rows::as_bytes;
 pub(crate) use timeline::{Overflow, Timeline};
 pub(crate) use times::{Entered, Entries, Row, RunHeader, TimerRow, Times, keys, push_key};
 
@@ -110,16 +111,20 @@ pub(crate) const FILLED: &str = "/filled";
 pub(crate) const ADDED: &str = "/added";
 /// The same for the times at which a table has lost keys.
 pub(crate) const REMOVALS: &str = "/removals";
+/// The same for the mark that a table has been loaded.
+pub(crate) const LOADED: &str = "/loaded";
 
 /// Returns whether a stored operator only has notes, which nobody misses once the program does not open it.
 pub(crate) fn is_dispensable(stored: &str) -> bool {
-    stored.ends_with(ADDED) || stored.ends_with(REMOVALS)
+    [ADDED, REMOVALS, LOADED].iter().any(|notes| stored.ends_with(notes))
 }
 
 /// Returns whether a stored operator has rows for each partition, such as a schedule or panes, instead of a row for each key.
 pub(crate) fn is_by_partition(stored: &str) -> bool {
     stored.contains('/')
-        && ![keyed::TIMERS, PAGES, ENTRIES, FILLED, ADDED, REMOVALS].iter().any(|by_key| stored.ends_with(by_key))
+        && ![keyed::TIMERS, PAGES, ENTRIES, FILLED, ADDED, REMOVALS, LOADED]
+            .iter()
+            .any(|by_key| stored.ends_with(by_key))
 }
 
 /// How a table stays consistent when the program drops what is unreadable.

@@ -139,7 +139,7 @@ pub(crate) fn keys(mut entries: &[u8]) -> impl Iterator<Item = &[u8]> {
 }
 
 /// Serializes bytes as serde bytes. Serde would process a `Vec<u8>` one byte at a time.
-mod as_bytes {
+pub(crate) mod as_bytes {
     use std::fmt;
 
     use serde::de::{Error, Visitor};

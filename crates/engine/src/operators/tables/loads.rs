@@ -1,6 +1,6 @@
 //! Which sources wait for a table, and how the tasks of a cluster learn that all have it (docs/decisions/clusters.md).
 //!
-//! Nothing here is stored. It only affects new plans, and each start learns it anew.
+//! Nothing here is stored, except what `once` keeps. It only affects new plans, and each start learns it anew.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -15,6 +15,7 @@ const PLANS_LIMIT: usize = 1024;
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Waiting {
     Always,
+    Once,
     Never,
 }
 
@@ -22,6 +23,7 @@ pub(crate) enum Waiting {
 pub(crate) struct TableJoins {
     pub(crate) name: Arc<str>,
     pub(crate) waiting: Waiting,
+    pub(crate) first_load: Option<Arc<super::once::FirstLoad>>,
     pub(crate) is_joined_by_time: bool,
     /// Its name within a source of several tables.
     pub(crate) in_source: Option<String>,

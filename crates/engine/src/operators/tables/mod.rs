@@ -16,6 +16,7 @@ pub(crate) mod joins;
 pub(crate) mod keyed;
 pub(crate) mod loads;
 mod look_ups;
+pub(crate) mod once;
 mod readers;
 mod sums;
 mod times;
@@ -156,6 +157,7 @@ impl<'g, K: Key, R: Value> MaterializedTable<'g, K, R> {
             parts.tables.joins.push(TableJoins {
                 name: name.clone(),
                 waiting: Waiting::Always,
+                first_load: None,
                 is_joined_by_time: false,
                 in_source: None,
                 of_rows,

@@ -146,11 +146,10 @@ impl Driver {
         self.admin.until = Some(planned).filter(|planned| *planned > self.admin.fixed && self.member.is_none());
         for mut given in std::mem::take(&mut self.admin.open) {
             let is_due = !self.has_expired(&given) && given.sought_after.is_none_or(|after| after >= planned);
-            let is_sink = |name: &str| self.outputs.sinks.iter().any(|sink| *sink.name == *name);
             let outcome = match &given.order {
                 _ if given.letter.is_some() => Ok(()),
                 Order::Seek { source, partition, to } if is_due => self.inputs.seek(source, partition.as_deref(), *to),
-                Order::Skip { source, .. } if is_due && !outside.obeys(source) && !is_sink(source) => {
+                Order::Skip { source, .. } if is_due && !outside.obeys(source) && !self.outputs.has(source) => {
                     self.inputs.find(source).map(drop)
                 }
                 Order::Forget { operator, .. } if is_due && !outside.obeys(&format!("{operator}{FORGOTTEN}")) => {

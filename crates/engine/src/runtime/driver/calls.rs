@@ -267,9 +267,10 @@ impl Driver {
         if needs_batch || answered > 0 && (answered >= open || is_late) {
             self.handle(Event::Waiting(true))?;
         }
-        if is_late && answered < open {
+        let outputs: usize = self.calls.open_calls().filter(|of| of.is_output).map(|of| of.open).sum();
+        if is_late && answered + outputs < open {
             tracing::warn!(
-                calls = open - answered,
+                calls = open - answered - outputs,
                 "calls have no outcome yet, and are sent again after the next start"
             );
         }

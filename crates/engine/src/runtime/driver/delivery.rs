@@ -16,6 +16,7 @@ use super::admin::listed;
 use crate::protocol::admin::{GivenOrder, Order};
 use crate::protocol::search::REASON_CHARS;
 use crate::runtime::sinks::commit_queue::Order as ToSinks;
+use crate::runtime::sinks::refused;
 use crate::storage::results::{Sealed, Section};
 
 /// Maximum size of a dead letter in the member topic, as JSON.
@@ -33,14 +34,7 @@ pub(super) struct Owed {
 impl Owed {
     /// Returns the name of a row in messages and orders.
     pub(super) fn origin(&self, row: u64) -> String {
-        format!("{}/{row}", self.batch.as_ms())
-    }
-
-    /// Returns the row that an order names, if any.
-    fn named_by(&self, given: &GivenOrder, sink: &str) -> Option<u64> {
-        let Order::Skip { source, record } = &given.order else { return None };
-        let row = record.rsplit_once('/')?.1.parse().ok()?;
-        (source == sink && *record == self.origin(row)).then_some(row)
+        refused::origin(self.batch, row)
     }
 }
 
@@ -155,9 +149,9 @@ impl Driver {
         let mut orders = Vec::from_iter(orders.into_iter().map(|given| (given, Vec::new())));
         for owed in all.iter_mut() {
             let name = self.outputs.sinks[owed.sink].name.clone();
-            owed.skipped = letters.iter().filter_map(|given| owed.named_by(given, &name)).collect();
+            owed.skipped = letters.iter().filter_map(|given| refused::named_by(given, &name, owed.batch)).collect();
             for (given, skipped) in &mut orders {
-                if let Some(row) = owed.named_by(given, &name) {
+                if let Some(row) = refused::named_by(given, &name, owed.batch) {
                     skipped.push(self.leave_out(owed, row, &format!("skipped by order {}", given.id))?);
                 }
             }
@@ -184,28 +178,33 @@ impl Driver {
     /// Leaves a row out of its sink, and returns its name. Its dead letter is durable before the sink commits without it.
     fn leave_out(&mut self, owed: &mut Owed, row: u64, reason: &str) -> Result<String> {
         let sink = self.outputs.sinks[owed.sink].name.clone();
-        if owed.skipped.insert(row)
-            && self.calls.outside.dead_letters.get().is_some()
-            && let Some(letter) = self.letter(owed, row)?
-        {
-            self.post_letter(&sink, MalformedRecord { reason: reason.chars().take(REASON_CHARS).collect(), ..letter })?;
+        if owed.skipped.insert(row) {
+            self.post_refused(&sink, self.letter(owed, row)?, reason)?;
         }
         Ok(format!("row {} of sink `{sink}`", owed.origin(row)))
     }
 
-    /// Returns a row as a dead letter, unless it is too large for the member topic.
+    /// Makes a row a dead letter, if the program takes those and it fits. Returns whether it is one.
+    pub(super) fn post_refused(&mut self, sink: &str, row: Option<MalformedRecord>, reason: &str) -> Result<bool> {
+        let letter = row.filter(|letter| self.calls.outside.dead_letters.get().is_some() && self.fits(letter));
+        let Some(letter) = letter else { return Ok(false) };
+        self.post_letter(sink, MalformedRecord { reason: reason.chars().take(REASON_CHARS).collect(), ..letter })?;
+        Ok(true)
+    }
+
+    /// Returns whether a dead letter is small enough for the member topic.
+    fn fits(&self, letter: &MalformedRecord) -> bool {
+        self.member.is_none() || serde_json::to_vec(letter).is_ok_and(|json| json.len() <= LETTER_BYTES)
+    }
+
+    /// Returns a row as a dead letter, unless it is too large.
     fn letter(&self, owed: &Owed, row: u64) -> Result<Option<MalformedRecord>> {
-        let (mut rows, mut letter) = (1.., None);
+        let (mut seen, mut letter) = (0, None);
         self.read_owed(owed, |_, records| {
-            for (record, _) in records.iter().zip(&mut rows).filter(|(_, number)| *number == row) {
-                let headers = record.headers().map(|(name, value)| (name.into(), value.map(Vec::from))).collect();
-                let (key, value) = (record.key().map(Vec::from), record.value().map(Vec::from));
-                letter = Some(MalformedRecord { origin: owed.origin(row), reason: String::new(), key, value, headers });
-            }
+            letter = letter.take().or(refused::letter(&records, &mut seen, owed.batch, row));
             Ok(())
         })?;
-        let fits = |letter: &MalformedRecord| serde_json::to_vec(letter).is_ok_and(|json| json.len() <= LETTER_BYTES);
-        Ok(letter.filter(|letter| self.member.is_none() || fits(letter)))
+        Ok(letter.filter(|letter| self.fits(letter)))
     }
 
     /// Passes the logged rows to `each`, in parts, with the batch that has produced them.
@@ -221,12 +220,9 @@ impl Driver {
 
     /// Writes the logged rows of a sink up to the `last`, and returns its cursor.
     fn write_owed(&self, owed: &Owed, last: u64, positions: &Arc<[SourcePositions]>) -> Result<(usize, Cursor)> {
-        let mut row = 0;
+        let mut seen = 0;
         self.read_owed(owed, |of, mut records| {
-            records.retain(|| {
-                row += 1;
-                !owed.skipped.contains(&row) && row <= last
-            });
+            refused::retain(&mut records, &mut seen, &owed.skipped, last);
             match records.is_empty() {
                 true => Ok(()),
                 false => self.outputs.write_now(owed.sink, (owed.batch, of), records, Arc::clone(positions)),
@@ -268,20 +264,12 @@ impl Driver {
     /// Returns the first refused row of the sink without whose rows the others pass. It must be able to try rows without showing them,
     /// unless only one is left.
     fn find_refused(&mut self, all: &[Owed]) -> Result<Option<(usize, u64)>> {
-        let sink = &self.outputs.sinks[all[0].sink];
-        if !sink.is_transactional() || sink.checks_in_commit {
-            let mut left = (1..=all[0].rows).filter(|row| !all[0].skipped.contains(row));
-            return Ok(left.next().filter(|_| left.next().is_none()).map(|row| (0, row)));
+        if !self.outputs.sinks[all[0].sink].can_try() {
+            return Ok(refused::only(all[0].rows, &all[0].skipped).map(|row| (0, row)));
         }
         for (index, owed) in all.iter().enumerate() {
-            let mut fails = |rows| self.offer(all, Some((index, rows))).map(|refusal| refusal.is_some());
-            let (mut good, mut bad) = (0, owed.rows);
-            if !fails(good)? && fails(bad)? {
-                while bad > good + 1 {
-                    let middle = good.midpoint(bad);
-                    if fails(middle)? { bad = middle } else { good = middle }
-                }
-                return Ok(Some((index, bad)));
+            if let Some(row) = refused::first(owed.rows, |rows| Ok(self.offer(all, Some((index, rows)))?.is_some()))? {
+                return Ok(Some((index, row)));
             }
         }
         Ok(None)
@@ -297,10 +285,7 @@ impl Driver {
             Some(origin) => (format!("row {origin}"), format!("{} {origin}", name(&all[0]))),
             None => (format!("the rows {}", listed(all.iter().map(range).collect())), "SINK ROW".into()),
         };
-        let what = format!(
-            "{refusal}.\nThe batch is committed elsewhere, so a changed program cannot change {which}. Repair the target, or leave the \
-             row out of its sink with `{COMMAND} skip {place} {named}`, and start again. `{COMMAND} records {place}` lists the rows"
-        );
-        Error::new(refusal.kind(), what)
+        let rest = format!(", and start again. `{COMMAND} records {place}` lists the rows");
+        refused::advised(refusal, &which, (&place, &named), &rest)
     }
 }

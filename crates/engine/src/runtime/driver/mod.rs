@@ -8,6 +8,7 @@
 //! - `pacing` finds out when no batch is needed, and `waiting` and `watch` do what goes on without one.
 //! - `failures` turns errors into events. `search` finds the record that causes one, and `withdraw` takes back its plan.
 //! - `admin` carries out the commands of operators, `calls` serves requests and calls, and `follower` applies another's results.
+//! - `trailing` attends to the sinks that commit behind the pipeline.
 
 pub(crate) mod admin;
 pub(crate) mod calls;
@@ -26,6 +27,7 @@ pub(crate) mod resources;
 mod results;
 mod search;
 pub(crate) mod start;
+mod trailing;
 mod verify;
 mod waiting;
 mod watch;
@@ -161,6 +163,7 @@ impl Driver {
         self.pass_barriers();
         self.look_at_orders();
         self.hurry_stop()?;
+        self.attend_couriers()?;
         self.finish_calls()?;
         self.follow()
     }

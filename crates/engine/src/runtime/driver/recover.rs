@@ -41,6 +41,10 @@ impl Driver {
         let unsealed = || plans.after(plans.newest_sealed().unwrap_or_default());
         let stays = |plan: &&BatchPlan| plan.earlier.is_some() || !self.may_plan_again() || !unsealed().any(is_large);
         self.inputs.prefetch(unsealed().find(is_computed).filter(stays), &self.settings.application);
+        // The cursor of a sink that has trailed may be ahead of the checkpoint.
+        if self.member.is_none() {
+            self.check_trailing_changes()?;
+        }
         // The state is opened while the sinks wait for their servers. It is thrown away if the start is refused.
         let starts = self.outputs.starts(&self.settings.application, &self.journal, &self.state.directory);
         let Driver { outputs, journal, state, settings, member, .. } = self;
@@ -56,6 +60,7 @@ impl Driver {
             },
         );
         committed?;
+        self.check_trailing_changes()?;
         self.begun = self.journal.planned();
         let opened = if may_apply { self.take_results(opened, &unplanned, is_copy)? } else { opened };
         let snapshot = self.journal.manifest.batch;
@@ -83,6 +88,7 @@ impl Driver {
             self.journal.fingerprint.0.keys().filter(|name| !fingerprint.0.contains_key(*name)).cloned().collect();
         self.journal.checkpoint().check_fingerprint(fingerprint, replayed, accepted).inspect_err(needs_old)?;
         opened?;
+        self.resume_trails()?;
         tracing::debug!(%snapshot, "state opened");
         millpond_connector::failpoints::reach("recovery-state-opened");
         // Results of the next batches would not fit the stored rows.
@@ -115,6 +121,7 @@ impl Driver {
         self.introduce_sinks(snapshot)?;
         self.create_note(committed);
         self.start_sources(unplanned)?;
+        self.start_couriers()?;
         self.machine = Machine::new(self.machine.schedule(), snapshot, committed, self.journal.plans.planned());
         if !self.calls.added.is_empty() {
             // An added sink begins at the checkpoint, but readers have seen later state.
@@ -320,18 +327,12 @@ impl Driver {
             logged.filter(|(written, delivered)| written > delivered).map_or(replayed, |of| of.0.max(replayed))
         };
         // No confirmation is needed for a sink that an earlier start already lacked.
-        let was_there = |sink: &&SinkState| manifest.fingerprint.0.contains_key(&sink.name);
-        let is_gone = |sink: &&SinkState| self.outputs.sinks.iter().all(|present| *present.name != *sink.name);
-        for SinkState { name, .. } in manifest
-            .sinks
-            .iter()
-            .filter(was_there)
-            .filter(is_gone)
-            .filter(|sink| !self.settings.removed.contains(&sink.name))
-        {
+        let was = &manifest.fingerprint;
+        let sinks = was.0.keys().filter(|name| manifest.sink(name).is_some() || was.trails(name));
+        for name in sinks.filter(|name| !self.outputs.has(name) && !self.settings.removed.contains(name)) {
             let loss = if self.state.directory.has_staged_output(name)? {
                 format!("has not uploaded the committed output in {}", self.state.directory.sink_path(name).display())
-            } else if owed(name) > manifest.batch {
+            } else if owed(name) > manifest.batch && !was.trails(name) {
                 format!("may not have committed up to {}", owed(name))
             } else {
                 continue;

@@ -25,6 +25,7 @@ impl Driver {
             return;
         }
         self.share_memory();
+        self.sample_trails(now_ms);
         let (metrics, planned_ms) = (self.reporting.observer.metrics(), self.machine.planned.as_ms());
         let sources = self.inputs.sources.iter();
         let behind: Vec<Behind> = sources

@@ -7,6 +7,7 @@ use millpond_connector::error::{Error, ErrorKind};
 use millpond_connector::source::BlockId;
 use millpond_connector::time::BatchTime;
 
+use crate::operators::output::trail::Trail;
 use crate::operators::state::Readable;
 use crate::protocol::machine::Machine;
 use crate::runtime::sources::Inputs;
@@ -26,33 +27,37 @@ pub(crate) struct Barrier {
 
 #[derive(Default)]
 pub(crate) struct Barriers {
-    /// Each with the end of the log at its arrival, and its deadline.
-    waiting: Vec<(Barrier, End, Option<Instant>)>,
-    /// How many of them were looked at with this P and C.
-    checked: (usize, BatchTime, BatchTime),
+    /// Each with the end of the log at its arrival, its deadline, and whether it waits for trailing sinks too.
+    waiting: Vec<(Barrier, End, Option<Instant>, bool)>,
+    /// How many of them were looked at with this P, this C, and this batch that the trailing sinks have too.
+    checked: (usize, [BatchTime; 3]),
+    pub(crate) trails: Vec<Arc<Trail>>,
     pub(crate) due: Option<Instant>,
 }
 
 impl Barriers {
     pub(crate) fn add(&mut self, barrier: Barrier, end: End, now: Instant) {
         let deadline = now.checked_add(barrier.timeout);
-        self.waiting.push((barrier, end, deadline));
+        let awaits_all = barrier.batch.is_none();
+        self.waiting.push((barrier, end, deadline, awaits_all));
     }
 
     /// Completes the futures whose batch has committed, or whose time is over.
     pub(crate) fn pass(&mut self, machine: &Machine, inputs: &Inputs, now: Instant) {
-        let (mut first, planned, committed) = self.checked;
-        if (planned, committed) != (machine.planned, machine.committed) || self.due.is_some_and(|due| due <= now) {
+        let delivered = self.trails.iter().map(|trail| trail.delivered_until()).fold(machine.committed, BatchTime::min);
+        let ((mut first, before), cursors) = (self.checked, [machine.planned, machine.committed, delivered]);
+        if before != cursors || self.due.is_some_and(|due| due <= now) {
             (first, self.due) = (0, None);
         }
-        let ended = self.waiting.extract_if(first.., |(barrier, (log_end, round), deadline)| {
+        let ended = self.waiting.extract_if(first.., |(barrier, (log_end, round), deadline, awaits_all)| {
             if barrier.batch.is_none()
                 && inputs.catch_up.done >= *round
                 && inputs.oldest_unplanned().is_none_or(|oldest| oldest >= *log_end)
             {
                 barrier.batch = Some(machine.planned + inputs.catch_up.hold);
             }
-            if let Some(batch) = barrier.batch.filter(|batch| *batch <= machine.committed) {
+            let reached = if *awaits_all { delivered } else { machine.committed };
+            if let Some(batch) = barrier.batch.filter(|batch| *batch <= reached) {
                 barrier.readable.iter().for_each(|state| state.show_no_older_than(batch));
                 barrier.promise.set(Ok(batch));
             } else if deadline.is_some_and(|deadline| deadline <= now) {
@@ -65,7 +70,7 @@ impl Barriers {
             true
         });
         ended.for_each(drop);
-        self.checked = (self.waiting.len(), machine.planned, machine.committed);
+        self.checked = (self.waiting.len(), cursors);
     }
 
     /// Returns whether a future waits for a later batch.

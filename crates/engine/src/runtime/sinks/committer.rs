@@ -115,7 +115,7 @@ pub(crate) fn has_died() -> Error {
 }
 
 impl NamedSink {
-    fn call<R>(&mut self, place: Place, run: impl FnOnce(&mut dyn Sink) -> Result<R>) -> Result<R> {
+    pub(super) fn call<R>(&mut self, place: Place, run: impl FnOnce(&mut dyn Sink) -> Result<R>) -> Result<R> {
         let call = || self.incidents.at(self.name.clone()).run(|| self.sink.call(place, |sink| run(&mut **sink))?);
         let outcome = self.at_work.during(self.name.clone(), call);
         outcome.map_err(|error| {
@@ -124,7 +124,7 @@ impl NamedSink {
     }
 
     /// Like [`call`](NamedSink::call), but adds the sink and the batch to the error.
-    fn of_batch(
+    pub(super) fn of_batch(
         &mut self,
         batch: BatchTime,
         place: Place,
@@ -134,6 +134,35 @@ impl NamedSink {
         let outcome = self.call(place, run);
         self.busy += since.elapsed();
         outcome.map_err(|error| error.context(format!("sink `{}`, batch {batch}", self.name)))
+    }
+
+    /// Opens a batch, unless it can join the open one.
+    pub(super) fn begin(&mut self, batch: BatchTime, positions: &[SourcePositions]) -> Result<()> {
+        let shares = self.begun.is_some() && self.shares;
+        if self.begun != Some(batch) && !shares {
+            self.of_batch(batch, Place::SinkBegin, |sink| sink.begin(batch, positions))?;
+        }
+        self.begun = Some(batch);
+        Ok(())
+    }
+
+    pub(super) fn commit(&mut self, batch: BatchTime) -> Result<()> {
+        self.of_batch(batch, Place::SinkCommit, |sink| sink.commit()).map(|()| self.begun = None)
+    }
+
+    pub(super) fn abort(&mut self) {
+        if self.begun.take().is_some()
+            && let Err(error) = self.call(Place::SinkAbort, |sink| sink.abort())
+        {
+            // Fencing will settle the batch.
+            tracing::warn!(sink = %self.name, %error, "a sink could not abort its batch");
+        }
+    }
+
+    pub(super) fn close(&mut self) {
+        if let Err(error) = self.sink.call(Place::SinkClose, |sink| sink.close()) {
+            tracing::warn!(sink = %self.name, %error, "a sink could not be closed; all its batches are committed");
+        }
     }
 }
 
@@ -201,11 +230,7 @@ impl<F: Fn(Outcome)> Work<F> {
             }
             Order::Close { done } => {
                 self.abort();
-                for named in &mut self.sinks {
-                    if let Err(error) = named.sink.call(Place::SinkClose, |sink| sink.close()) {
-                        tracing::warn!(sink = %named.name, %error, "a sink could not be closed; all its batches are committed");
-                    }
-                }
+                self.sinks.iter_mut().for_each(NamedSink::close);
                 let _ = done.send(());
                 return false;
             }
@@ -229,16 +254,6 @@ impl<F: Fn(Outcome)> Work<F> {
         Ok(())
     }
 
-    fn begin(&mut self, batch: BatchTime, sink: usize, positions: &[SourcePositions]) -> Result<()> {
-        let named = &mut self.sinks[sink];
-        let shares = named.begun.is_some() && named.shares;
-        if named.begun != Some(batch) && !shares {
-            named.of_batch(batch, Place::SinkBegin, |sink| sink.begin(batch, positions))?;
-        }
-        named.begun = Some(batch);
-        Ok(())
-    }
-
     fn write(
         &mut self,
         batch: BatchTime,
@@ -247,13 +262,13 @@ impl<F: Fn(Outcome)> Work<F> {
         records: Records,
         positions: &[SourcePositions],
     ) -> Result<()> {
-        self.begin(batch, sink, positions)?;
+        self.sinks[sink].begin(batch, positions)?;
         self.sinks[sink].of_batch(of, Place::SinkWrite, |sink| sink.write(of, records))
     }
 
     fn prepare(&mut self, batch: BatchTime, cursors: &[(usize, Cursor)], positions: &[SourcePositions]) -> Result<()> {
         // A batch without output has not begun yet. Its cursor must still be committed.
-        cursors.iter().try_for_each(|(sink, _)| self.begin(batch, *sink, positions))?;
+        cursors.iter().try_for_each(|(sink, _)| self.sinks[*sink].begin(batch, positions))?;
         for (sink, cursor) in cursors {
             self.sinks[*sink].of_batch(batch, Place::SinkPrepare, |sink| sink.prepare(cursor))?;
         }
@@ -301,23 +316,11 @@ impl<F: Fn(Outcome)> Work<F> {
 
     fn commit(&mut self, batch: BatchTime, cursors: &[(usize, Cursor)], positions: &[SourcePositions]) -> Result<()> {
         self.prepare(batch, cursors, positions)?;
-        for (sink, _) in cursors {
-            let named = &mut self.sinks[*sink];
-            named.of_batch(batch, Place::SinkCommit, |sink| sink.commit())?;
-            named.begun = None;
-        }
-        Ok(())
+        cursors.iter().try_for_each(|(sink, _)| self.sinks[*sink].commit(batch))
     }
 
     fn abort(&mut self) {
-        for named in &mut self.sinks {
-            if named.begun.take().is_some()
-                && let Err(error) = named.call(Place::SinkAbort, |sink| sink.abort())
-            {
-                // Fencing will settle the batch.
-                tracing::warn!(sink = %named.name, %error, "a sink could not abort its batch");
-            }
-        }
+        self.sinks.iter_mut().for_each(NamedSink::abort);
     }
 
     fn cursors(&mut self, fence: bool, starts: &[(usize, SinkStart)]) -> Result<Vec<Option<Cursor>>> {

@@ -1,15 +1,21 @@
 //! The outputs of a context: what the driver knows about its sinks, and the committer that owns them.
+//!
+//! A trailing sink takes no part in commits. Its `courier` owns it, and `trailing` is the driver's handle of that.
 
 pub(crate) mod barriers;
 pub(crate) mod commit_queue;
 pub(crate) mod committer;
+pub(crate) mod courier;
 pub(crate) mod cursors;
+pub(crate) mod refused;
+pub(crate) mod trailing;
 
 use std::sync::Arc;
 use std::time::Duration;
 
 use self::commit_queue::{Feed, Order};
 use self::committer::{Committer, NamedSink};
+use self::trailing::TrailingSink;
 use super::mailbox::{Message, Reporter};
 use crate::graph::epoch::Epoch;
 use crate::graph::output::OutputTarget;
@@ -34,6 +40,8 @@ const LEAST_PIECE_BYTES: usize = 2 << 20;
 pub(crate) struct Outputs {
     pub(crate) sinks: Vec<SinkInfo>,
     pub(crate) committer: Committer,
+    /// They are not in `sinks`.
+    pub(crate) trailing: Vec<TrailingSink>,
     /// Data shared by the sinks, kept across recoveries.
     pub(crate) shared: Arc<Shared>,
     /// How much output the sinks may hold in memory.
@@ -127,6 +135,11 @@ impl SinkInfo {
         self.guarantee == Guarantee::Transactional
     }
 
+    /// Returns whether the sink refuses rows before it shows any, so that some can be tried.
+    pub(crate) fn can_try(&self) -> bool {
+        self.is_transactional() && !self.checks_in_commit
+    }
+
     /// Returns whether the sink still has to commit a batch.
     fn is_to_commit(&self, batch: BatchTime) -> bool {
         self.cursor.as_ref().is_none_or(|cursor| cursor.batch < batch)
@@ -152,6 +165,12 @@ impl Outputs {
             sinks.push(info);
             named.push(sink);
         }
+        let mut trailing = Vec::new();
+        for (entry, trail) in std::mem::take(&mut parts.graph.trailing).into_iter().zip(&parts.calls.trails) {
+            // No batch waits for its calls, so the status does not show them with the others.
+            let sink = SinkInfo::of(entry, manifest, introduced, parts, &AtWork::default())?;
+            trailing.push(TrailingSink::new(sink, trail.clone()));
+        }
         // A shared commit waits for the running batch, which may wait for a service.
         let shares_commits = parts.calls.in_flight.is_empty() && named.iter().all(|sink| sink.shares);
         let report = move |outcome| reporter.send(Message::Outcome(outcome));
@@ -159,11 +178,17 @@ impl Outputs {
         Ok(Outputs {
             sinks,
             committer,
+            trailing,
             shared: parts.graph.shared_by_sinks.clone(),
             buffer_bytes: settings.limits.output,
             shares_commits,
             epoch,
         })
+    }
+
+    /// Returns whether the program has a sink of this name, trailing or not.
+    pub(crate) fn has(&self, name: &str) -> bool {
+        self.sinks.iter().chain(self.trailing.iter().map(|sink| &sink.info)).any(|sink| *sink.name == *name)
     }
 
     /// Returns the place of a sink in a commit.
@@ -301,7 +326,12 @@ impl Outputs {
 
     /// Lets the sinks complete their committed output. No batch may follow.
     pub(crate) fn finish(&self) -> Result<()> {
-        self.committer.ask(|answer| Order::Finish { answer })?
+        let trailing = self.close_trailing();
+        self.committer.ask(|answer| Order::Finish { answer })?.and(trailing)
+    }
+
+    fn close_trailing(&self) -> Result<()> {
+        Vec::from_iter(self.trailing.iter().map(TrailingSink::close)).into_iter().collect()
     }
 
     /// Returns the cursors to commit, by sink. `cursor` has what they have in common.
@@ -347,6 +377,9 @@ impl Outputs {
     }
 
     pub(crate) fn close(self) {
+        if let Err(error) = self.close_trailing() {
+            tracing::warn!(%error, "a trailing sink leaves some committed output to the next start");
+        }
         self.committer.close();
     }
 }

@@ -110,7 +110,7 @@ impl Holds {
     /// Asks the sources of tables how far their plans have come.
     pub(crate) fn update(&mut self, sources: &mut [AnySource], moment: Moment) {
         let Moment { batch_ms, now_ms } = moment;
-        for (TableJoins { name, of_rows, load, .. }, progress) in &mut self.tables {
+        for (TableJoins { name, of_rows, load, waiting, first_load, .. }, progress) in &mut self.tables {
             for number in &*of_rows - &progress.loaded_sources {
                 if sources[number].is_loaded() {
                     progress.loaded_sources.insert(number);
@@ -125,10 +125,14 @@ impl Holds {
                 (progress.confirmed_ms, progress.rose_ms) = (confirmed_ms, now_ms);
             }
             let is_silent = now_ms > progress.rose_ms + self.silent_ms;
+            let was_loaded = *waiting == Waiting::Once && first_load.as_ref().is_some_and(|load| load.is_done());
             let waits_for = match (progress.loaded_ms, confirmed_ms) {
-                (None, _) => "its source",
-                (Some(loaded_ms), Some(confirmed_ms)) if confirmed_ms < loaded_ms || is_silent => "other tasks",
+                (None, _) if !was_loaded => "its source",
+                (Some(loaded_ms), Some(confirmed_ms)) if !was_loaded && (confirmed_ms < loaded_ms || is_silent) => {
+                    "other tasks"
+                }
                 _ => {
+                    first_load.iter().for_each(|load| load.ends_with(batch_ms));
                     progress.waits_ms = None;
                     continue;
                 }

@@ -137,7 +137,8 @@ impl Inputs {
         }
         let holds = Holds::new(std::mem::take(&mut parts.tables.joins), settings);
         let in_flight = parts.calls.in_flight.iter().copied().min();
-        let max_open = parts.calls.after_commit.iter().filter_map(|part| Some(part.open_calls()?.limit as u64)).min();
+        let calls = parts.calls.after_commit.iter().filter_map(|part| part.open_calls());
+        let max_open = calls.filter(|calls| !calls.is_output).map(|calls| calls.limit as u64).min();
         let proven = saved_records.min(PROVEN_RECORDS);
         Inputs {
             positions: newest_positions(&sources, plans, manifest),

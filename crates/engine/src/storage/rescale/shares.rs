@@ -8,6 +8,7 @@ use millpond_state::OperatorRecord;
 use super::{NewProgram, OldTask};
 use crate::graph::scope::Home;
 use crate::operators::event_time::progress::PROGRESS;
+use crate::operators::output::trail::TRAIL;
 use crate::operators::program::Program;
 use crate::operators::state::{Share, is_dispensable};
 use crate::protocol::manifest::SourceState;
@@ -145,7 +146,10 @@ pub(super) fn check(old: &[OldTask], settings: &Settings, program: NewProgram<'_
             let name = base_of(&operator.name);
             // The watermark of a shuffle's writer follows from the next records, and its inbox is dealt out like its topic.
             let is_needless = shuffle_of(name).is_some() || is_dispensable(&operator.name);
-            let is_needless = is_needless || operator.name.ends_with(PROGRESS);
+            let is_needless = is_needless || operator.name.ends_with(PROGRESS) || operator.name.ends_with(TRAIL);
+            if !is_removed(name) {
+                fit::check_delivered(operator)?;
+            }
             if heirs_of(&operator.name, program) == Heirs::None && !is_needless && !is_removed(name) {
                 return Err(Error::configuration(format!(
                     "the state of `{name}` cannot be divided among other tasks. That needs an operator by key after shuffle() or co_partitioned(), or any \
