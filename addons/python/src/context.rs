@@ -111,6 +111,7 @@ fn builder(settings: &Arguments<'_>) -> Result<Builder> {
     builder = settings.set_duration(builder, "checkpoint_interval", Builder::checkpoint_interval)?;
     builder = settings.set_duration(builder, "graceful_stop_timeout", Builder::graceful_stop_timeout)?;
     builder = settings.set_duration(builder, "align_sources", Builder::align_sources)?;
+    builder = settings.set_duration(builder, "erase_within", Builder::erase_within)?;
     builder = settings.set(builder, "threads", Builder::threads)?;
     builder = settings.set(builder, "partitions", Builder::partitions)?;
     builder = settings.set(builder, "memory_bytes", Builder::memory)?;

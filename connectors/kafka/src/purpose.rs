@@ -46,7 +46,8 @@ pub(crate) const TASK_TOPIC: Purpose = Purpose {
         ("retention.bytes", "-1", "records that are still needed are deleted during a backlog"),
         ("retention.ms", "-1", "records that are still needed expire during a long downtime"),
     ],
-    tuning: &[("segment.bytes", "16777216")],
+    // A broker keeps the bytes of deleted records until their segment has ended.
+    tuning: &[("segment.bytes", "16777216"), ("segment.ms", "14400000")],
 };
 
 pub(crate) const SHUFFLE_TOPIC: Purpose =

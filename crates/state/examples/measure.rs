@@ -1,4 +1,4 @@
-//! Measures this crate alone: `cargo run --release -p millpond-state --example measure [touched|dirty|visit|large|beyond]`.
+//! Measures this crate alone: `cargo run --release -p millpond-state --example measure [touched|dirty|visit|large|beyond|erase]`.
 //! Prints what was asked for, or all.
 
 use millpond_state::hash;
@@ -31,6 +31,9 @@ fn main() -> Result<()> {
     }
     if runs("beyond") {
         beyond(&directory.path().join("beyond"))?;
+    }
+    if runs("erase") {
+        erase(&directory.path().join("erase"))?;
     }
     Ok(())
 }
@@ -378,5 +381,40 @@ fn beyond(directory: &Path) -> Result<()> {
     let status = std::fs::read_to_string("/proc/self/status").unwrap_or_default();
     let resident = status.lines().find(|line| line.starts_with("VmHWM")).unwrap_or("VmHWM: unknown");
     println!("most memory by our count {} MiB of 64; of the process: {resident}", most.load(Ordering::Relaxed) >> 20);
+    Ok(())
+}
+
+/// What a rewrite costs after one key of two million was removed, and after no change.
+fn erase(directory: &Path) -> Result<()> {
+    let snapshots = LocalSnapshotStore::open(&directory.join("snapshots"))?;
+    let options = StoreOptions { is_rewritten: true, ..StoreOptions::default() };
+    let store = StateStore::open(&directory.join("live"), None, options)?;
+    let texts = store.operator(OperatorSpec::<String>::new("texts", "text"))?;
+    let mut batches = 1..;
+    let mut batch = |numbers: std::ops::Range<u64>, is_removed: bool| {
+        for (index, keys) in Keys::new(numbers).by_partition.iter().enumerate() {
+            let mut partition = texts.partition(index);
+            let slots = Vec::from_iter(keys.iter().map(|(hash, key)| (partition.slot(*hash, key), hash)));
+            partition.load_misses()?;
+            for (slot, hash) in slots {
+                let text = (1..=15).map(|factor| format!("{:016x}", hash.wrapping_mul(factor))).collect();
+                partition.put(slot, (!is_removed).then_some(text));
+            }
+            partition.commit_task()?;
+        }
+        let batch = batches.next().expect("a number");
+        store.write_behind(store.freeze(batch, &on_two_threads)?)?;
+        store.evict();
+        store.checkpoint(batch, &snapshots, Vec::new())
+    };
+    (0..10).try_for_each(|part| batch(part * 200_000..(part + 1) * 200_000, false).map(drop))?;
+    store.settle()?;
+    let before = batch(0..1, true)?.bytes;
+    for change in ["one removal", "no change"] {
+        let start = Instant::now();
+        let (rewritten, took) = (store.rewrite()?, start.elapsed());
+        let new = batch(0..0, false)?.new_bytes;
+        println!("{before} bytes, after {change}: {rewritten} rewritten in {took:.1?}, {new} new in the next snapshot");
+    }
     Ok(())
 }

@@ -1,5 +1,6 @@
 //! An operator for code that does not know the type of its values: the store, and readers between batches.
 
+use std::any::Any;
 use std::ops::{Deref, DerefMut};
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -135,6 +136,25 @@ impl AnyOperator {
         partition.remove_where(is_removed)?;
         partition.apply_changes()?;
         Ok(partition.end_commit()?)
+    }
+
+    /// Passes on all keys of a partition with their values, and changes nothing.
+    pub fn each_row(&self, partition: usize, each: &mut dyn FnMut(&[u8], &dyn Any)) -> millpond_connector::Result<()> {
+        self.task(partition).remove_where(&mut |key, value| {
+            value.into_iter().for_each(|value| each(key, value));
+            Ok(false)
+        })
+    }
+
+    /// Removes these keys of a partition, as a task of its own.
+    pub fn remove(&self, partition: usize, keys: &[Vec<u8>]) -> Result<()> {
+        let partition = &mut self.task(partition);
+        let slots = Vec::from_iter(keys.iter().map(|key| partition.slot(hash::key_hash(key), key)));
+        partition.load_misses(&mut |_, _| Ok(()))?;
+        let end = partition.changes.len();
+        slots.into_iter().for_each(|slot| partition.list(slot, end));
+        partition.apply_changes()?;
+        partition.end_commit()
     }
 
     /// Evicts a partition's share, unless a task holds it.

@@ -100,6 +100,7 @@ mod publish;
 mod read_ahead;
 mod reader;
 mod release;
+mod rewrite;
 mod rows;
 mod schema;
 mod shared;

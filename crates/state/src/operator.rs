@@ -88,6 +88,11 @@ impl<V: StateValue> Operator<V> {
         self.core.shared.keys.load(Ordering::Relaxed).max(0) as u64
     }
 
+    /// Returns the same operator for code that does not know its type.
+    pub fn erased(self) -> Arc<AnyOperator> {
+        self.core
+    }
+
     /// Passes the value of each key to `found`, with the key's position. Call it between two batches.
     ///
     /// Returns false if a key cannot be looked up before changes outside the database have been written behind, or if the

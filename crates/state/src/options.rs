@@ -68,6 +68,9 @@ pub struct StoreOptions {
     pub defer_compaction: bool,
     /// Number of published snapshots to keep, at least 1. Default: 10.
     pub retained_snapshots: usize,
+    /// Whether [`StateStore::rewrite`](crate::StateStore::rewrite) is used. RocksDB's manifest names the first and the last key of each
+    /// table file that it has had, so each change of the files then begins a new one. Default: no.
+    pub is_rewritten: bool,
 }
 
 impl Default for StoreOptions {
@@ -83,6 +86,7 @@ impl Default for StoreOptions {
             open_files_limit: 1000,
             defer_compaction: false,
             retained_snapshots: 10,
+            is_rewritten: false,
         }
     }
 }

@@ -131,6 +131,10 @@ impl BatchLog for LocalBatchLog {
         Ok(())
     }
 
+    fn end_segment(&self) {
+        self.open().iter().for_each(|log| log.end_segment());
+    }
+
     fn end(&self) -> BlockId {
         self.open().map_or(BlockId([0; 16]), |log| block_id(log.end()))
     }

@@ -171,6 +171,11 @@ impl Committer {
         })
     }
 
+    /// Waits for the current write, and makes the next one begin a new segment.
+    pub(crate) fn end_segment(&self) {
+        self.writer.lock().unwrap_or_else(PoisonError::into_inner).end_segment();
+    }
+
     /// Makes all queued and later appends fail.
     pub(crate) fn poison(&self, error: Error) {
         let mut queue = self.lock();

@@ -222,6 +222,11 @@ impl Log {
         }
     }
 
+    /// Makes the next frame begin a new segment, so that all earlier ones can be released. On a full disk, the old segment goes on.
+    pub fn end_segment(&self) {
+        self.committer.end_segment();
+    }
+
     /// Returns the position after the last durable frame. Every later frame has this position or a larger one.
     pub fn end(&self) -> Position {
         self.shelf.end()

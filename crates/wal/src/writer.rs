@@ -71,7 +71,8 @@ struct Current {
     end: u64,
     /// Offset up to which the file's disk space is allocated.
     allocated: u64,
-    begun: Instant,
+    /// From then on, it takes no further frames. `None` if that is too far away for an `Instant`.
+    ends: Option<Instant>,
 }
 
 impl Writer {
@@ -109,7 +110,7 @@ impl Writer {
         let bytes = frames.iter().map(|frame| frame_bytes(frame.payload.len())).sum();
         if self.room() < bytes {
             self.begin_segment()?;
-        } else if self.current.as_ref().is_some_and(|current| current.begun.elapsed() >= self.options.segment_age)
+        } else if self.current.as_ref().and_then(|current| current.ends).is_some_and(|ends| ends <= Instant::now())
             // On a full disk, the old segment goes on.
             && let Err(failure @ WriteFailure::InDoubt(_)) = self.end_old_segment()
         {
@@ -131,6 +132,11 @@ impl Writer {
         self.next_sequence += frames.len() as u64;
         self.shelf.grow(current.end, current.allocated);
         Ok(position)
+    }
+
+    /// Makes the next group begin a new segment.
+    pub(crate) fn end_segment(&mut self) {
+        self.current.iter_mut().for_each(|current| current.ends = Some(Instant::now()));
     }
 
     /// A log that is this quiet needs no spare files, and they would keep the records of released segments for ever.
@@ -177,8 +183,8 @@ impl Writer {
             end_offset: DATA_START,
             file_bytes: allocated,
         });
-        self.current =
-            Some(Current { path, file, segment: header.segment, end: DATA_START, allocated, begun: Instant::now() });
+        let ends = Instant::now().checked_add(self.options.segment_age);
+        self.current = Some(Current { path, file, segment: header.segment, end: DATA_START, allocated, ends });
         self.next_segment += 1;
         self.newest.reach(header.segment)
     }

@@ -1,34 +1,14 @@
 //! The wall clock is set while a service runs, or between two starts.
 
-use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, Ordering};
 
 use millpond::event::Watermarks;
-use millpond_connector::clock::{Clock, SystemClock};
+use millpond_connector::clock::Clock;
 
 use super::*;
-use crate::support::until;
+use crate::support::{Wall, until};
 
 const HOUR_MS: u64 = 3_600_000;
-
-#[derive(Default)]
-struct Wall {
-    system: SystemClock,
-    ahead_ms: AtomicU64,
-}
-
-impl Clock for Wall {
-    fn now_ms(&self) -> u64 {
-        self.system.now_ms()
-    }
-
-    fn until(&self, time_ms: u64) -> Option<Duration> {
-        self.system.until(time_ms)
-    }
-
-    fn wall_ms(&self) -> u64 {
-        self.now_ms() + self.ahead_ms.load(Ordering::Relaxed)
-    }
-}
 
 fn start<'b>(bench: &'b Bench, wall: &Arc<Wall>, pipeline: fn(Pairs<'_>) -> DStream<'_, u64>) -> Life<'b> {
     start_with(bench, bench.builder().clock(wall.clone()), pipeline)

@@ -1,13 +1,16 @@
 //! Runs given batches through a pipeline on a manual clock, and returns the output of each batch.
 
 pub(crate) mod interrupted_log;
+pub(crate) mod unpack;
 pub(crate) mod warnings;
 
 use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
 use millpond::source::{Queue, QueueSource};
 use millpond::{BatchTime, Builder, DStream, Graph, Result, Running, StreamingContext};
+use millpond_connector::clock::{Clock, SystemClock};
 use millpond_engine::testing::TestHooks;
 use millpond_testkit::{Collection, ManualClock};
 use serde::Serialize;
@@ -15,6 +18,27 @@ use serde::de::DeserializeOwned;
 use tempfile::TempDir;
 
 pub(crate) const LIMIT: Duration = Duration::from_secs(60);
+
+/// The real clock, whose wall time can be set ahead.
+#[derive(Default)]
+pub(crate) struct Wall {
+    system: SystemClock,
+    pub(crate) ahead_ms: AtomicU64,
+}
+
+impl Clock for Wall {
+    fn now_ms(&self) -> u64 {
+        self.system.now_ms()
+    }
+
+    fn until(&self, time_ms: u64) -> Option<Duration> {
+        self.system.until(time_ms)
+    }
+
+    fn wall_ms(&self) -> u64 {
+        self.now_ms() + self.ahead_ms.load(Ordering::Relaxed)
+    }
+}
 
 /// A context on a manual clock that starts at 0, with batches of 1 s, two input partitions and a temporary directory.
 pub(crate) struct Bench {

@@ -62,6 +62,9 @@ class StreamingContext:
         One or more names under which the console answers, in addition to `localhost` and IP addresses.
     `show_keys`
         Lets errors name the key for which a function has failed, and the console its largest and busiest keys. Default: no key is shown.
+    `erase_within`
+        The time in which a removed key leaves checkpoints, database files, the store and a cluster's own topics. The state is rewritten
+        twice in that time. Default: only the log has a deadline, of one day.
     `store`, `store_settings`
         A URL such as `s3://state/shop`, and the settings of its client. Log and checkpoints live there, and the directory is a cache.
     `cluster`
@@ -79,7 +82,7 @@ class StreamingContext:
     `align_sources`
         Lets a source wait that is this far ahead of another in event time.
     `log_segment_bytes`, `retained_checkpoints`
-        Default: 64 MiB, and 10.
+        Default: 64 MiB, and 2.
     """
 
     def __init__(
@@ -93,6 +96,7 @@ class StreamingContext:
         console_token: str | None = None,
         console_host: str | Sequence[str] | None = None,
         show_keys: bool = False,
+        erase_within: Duration | None = None,
         cluster: Cluster | None = None,
         store: str | None = None,
         store_settings: Settings | None = None,
@@ -128,6 +132,7 @@ class StreamingContext:
             "console_token": console_token,
             "console_host": as_list(console_host) or [],
             "show_keys": show_keys,
+            "erase_within": milliseconds(erase_within, "erase_within"),
             "cluster": cluster and cluster._arguments,
             "store": store,
             "store_settings": as_texts(store_settings),

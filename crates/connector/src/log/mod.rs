@@ -59,6 +59,10 @@ pub trait BatchLog: Send + Sync + 'static {
     /// Allows the log to delete everything before `position`. It will not be read again.
     fn release(&self, position: BlockId) -> Result<()>;
 
+    /// Keeps later entries apart from those so far, so that [`release`](BatchLog::release) can delete all of these. A log that deletes
+    /// single entries need not do anything, which is the default.
+    fn end_segment(&self) {}
+
     /// Returns the end of the durable part. Every entry so far is before it.
     fn end(&self) -> BlockId;
 

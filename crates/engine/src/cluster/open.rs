@@ -251,6 +251,9 @@ impl Builder<InCluster> {
         if tasks.heartbeat_timeout() < Duration::from_millis(100) {
             return Err(Error::configuration("heartbeat_timeout must be at least 100 ms"));
         }
+        // Nothing erases a directory that is not in use.
+        let directory_retention =
+            directory_retention.min(settings.erase_within.map_or(Duration::MAX, |within| within / 2));
         let retention_ms =
             u64::try_from(directory_retention.as_millis()).ok().filter(|_| tasks.is_alone_in_directory());
         let session_ms = tasks.storage.only.is_none().then(|| tasks.storage.tasks.session_timeout().as_millis() as u64);

@@ -144,6 +144,7 @@ impl Reporting {
             Upkeep::Upload => "the upload of a checkpoint",
             Upkeep::CleanStore => "the deletion of old checkpoints and plans",
             Upkeep::CleanLog => "the deletion of old files of the log",
+            Upkeep::Erase => "the erasure of removed keys",
         };
         if let Some(error) = failure {
             tracing::warn!(%error, "{what} has failed, and is tried again after the next checkpoint");

@@ -251,4 +251,5 @@ pub(crate) enum Upkeep {
     Upload,
     CleanStore,
     CleanLog,
+    Erase,
 }

@@ -22,6 +22,7 @@ pub(crate) mod program;
 pub(crate) mod replacements;
 pub(crate) mod shuffle;
 pub(crate) mod sources;
+pub(crate) mod stale_keys;
 pub(crate) mod state;
 pub(crate) mod tables;
 pub(crate) mod windows;

@@ -12,6 +12,7 @@ use super::replacements::Replacements;
 use super::shuffle::inbox::Inbox;
 use super::shuffle::receive::Shuffles;
 use super::sources::repeated::Repeated;
+use super::stale_keys::OpenSchedule;
 use super::state::map_with_state::TimedInput;
 use super::state::{AnyOperator, Readable, Unread};
 use super::tables::loads::TableJoins;
@@ -54,6 +55,8 @@ pub(crate) struct StateParts {
     pub(crate) plain_windows: BTreeMap<String, Option<Home>>,
     /// The sources that the timers of operators wait for.
     pub(crate) timed_inputs: Vec<TimedInput>,
+    /// The schedules whose entries can outlive their keys.
+    pub(crate) schedules: Vec<OpenSchedule>,
 }
 
 #[derive(Default)]

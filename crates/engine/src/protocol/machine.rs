@@ -132,6 +132,8 @@ pub(crate) struct Machine {
     pub(crate) singly_until: BatchTime,
     /// The batches up to this one are committed without a result. No later one begins before a full checkpoint covers them.
     pub(crate) owes_full: BatchTime,
+    /// From this time on, a batch is followed by a full checkpoint, so that earlier ones can go.
+    pub(crate) full_due: BatchTime,
     /// The result of the batch that was computed last is not durable yet.
     is_sealing: bool,
     /// A graceful stop does not end before [`Event::CallsEnded`].
@@ -181,6 +183,7 @@ impl Machine {
             is_held: false,
             singly_until: BatchTime::default(),
             owes_full: BatchTime::default(),
+            full_due: BatchTime::from_ms(u64::MAX),
             is_sealing: false,
             awaits_calls: false,
         }
@@ -412,7 +415,7 @@ impl Machine {
         }
 
         let last = self.compute_now().is_none() && self.nothing_left();
-        let full = last || self.is_checkpoint_due(batch) || self.is_full_owed();
+        let full = last || self.is_checkpoint_due(batch) || self.is_full_owed() || batch >= self.full_due;
         let is_drained = self.phase == (Phase::Draining { drained: true });
         // The last checkpoint of a stop would have to wait for this one.
         let is_next_to_last = is_drained && self.plans_with_records_after(batch) == 1;

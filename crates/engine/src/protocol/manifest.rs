@@ -46,6 +46,8 @@ pub(crate) struct Manifest {
     pub(crate) parser: Option<u8>,
     /// Sinks may have rows in the forms of an earlier release. `None` like `parser`.
     pub(crate) has_older_rows: Option<bool>,
+    /// What was removed before this time has left all files. `None` until `erase_within` has brought that about once.
+    pub(crate) erased: Option<BatchTime>,
 }
 
 /// The parts that a program has added while committed batches had to be replayed. That replay can fail, so they count only once a
@@ -118,6 +120,7 @@ impl Manifest {
         });
         out.list(self.parser.as_slice(), |out, parser| out.u8(*parser));
         out.list(self.has_older_rows.as_slice(), |out, has| out.u8(u8::from(*has)));
+        out.list(self.erased.as_slice(), |out, erased| out.u64(erased.as_ms()));
         out.into_bytes()
     }
 
@@ -159,6 +162,7 @@ impl Manifest {
             additions: None,
             parser: None,
             has_older_rows: None,
+            erased: None,
         };
         let manifest = match version {
             VERSION => Manifest {
@@ -169,6 +173,7 @@ impl Manifest {
                 })?,
                 parser: bytes.optional(Reader::u8)?,
                 has_older_rows: bytes.optional(Reader::u8)?.map(|has| has != 0),
+                erased: bytes.optional(Reader::u64)?.map(BatchTime::from_ms),
                 ..manifest
             },
             _ => legacy::manifest::complete(manifest, version, &mut bytes)?,
@@ -247,6 +252,7 @@ mod tests {
             additions: Some(Additions { names: vec!["a".into(), "out".into()], replayed: BatchTime::from_ms(4000) }),
             parser: Some(2),
             has_older_rows: Some(true),
+            erased: Some(BatchTime::from_ms(2000)),
         }
     }
 
@@ -256,7 +262,7 @@ mod tests {
     }
 
     fn without_new_fields() -> Manifest {
-        Manifest { routes: None, additions: None, parser: None, has_older_rows: None, ..manifest() }
+        Manifest { routes: None, additions: None, parser: None, has_older_rows: None, erased: None, ..manifest() }
     }
 
     /// Decodes a manifest as another version, which lacks this many empty lists at its end.
@@ -269,7 +275,7 @@ mod tests {
     #[test]
     fn a_manifest_of_version_1_has_no_accumulators() {
         let wanted = Manifest { accumulators: BTreeMap::new(), ..without_new_fields() };
-        assert_eq!(as_version(&wanted, 1, 5), wanted);
+        assert_eq!(as_version(&wanted, 1, 6), wanted);
     }
 
     #[test]
@@ -292,7 +298,7 @@ out",
             });
         }
         stored.accumulators.insert(String::new(), -2);
-        assert_eq!(as_version(&stored, 3, 4), Manifest { has_older_rows: None, ..manifest() });
+        assert_eq!(as_version(&stored, 3, 5), Manifest { has_older_rows: None, erased: None, ..manifest() });
     }
 
     #[test]

@@ -5,12 +5,14 @@
 //! - `recovery_checks` says whether log, checkpoint and sinks belong together. `manifest` and `routes` are what a checkpoint
 //!   records for that.
 //! - `pacing` limits a batch, and `missed` groups the batches that were due during downtime.
+//! - `erasure` makes log and checkpoints forget in time.
 //! - `search` finds the records that make a batch fail.
 //! - `admin` has the commands of operators, such as skipping a record. `settings` and `memory` have the program's choices.
 //!
 //! `runtime` feeds the machines and carries out their commands.
 
 pub mod admin;
+pub(crate) mod erasure;
 pub(crate) mod handover;
 pub(crate) mod legacy;
 pub(crate) mod machine;

@@ -313,6 +313,7 @@ mod tests {
             additions: None,
             parser: None,
             has_older_rows: None,
+            erased: None,
         }
     }
 

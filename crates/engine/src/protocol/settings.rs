@@ -9,6 +9,7 @@ use millpond_connector::remedy::{CALL, ON_THE_BUILDER, setting};
 use millpond_state::StateBackend;
 use millpond_wal::{LogOptions, OnCorruption};
 
+use super::erasure::checkpoints_per_deadline;
 use super::memory::Parts;
 use super::missed::MissedSlides;
 use super::pacing::rate::Backpressure;
@@ -29,6 +30,8 @@ const USUAL_MEMORY_BYTES: u64 = 1 << 20;
 pub(crate) struct Settings {
     pub(crate) application: String,
     pub(crate) shows_keys: bool,
+    /// Time in which removed keys leave all files.
+    pub(crate) erase_within: Option<Duration>,
     pub(crate) directory: Option<PathBuf>,
     pub(crate) batch_interval: Duration,
     pub(crate) checkpoint_interval: Option<Duration>,
@@ -72,6 +75,7 @@ impl Settings {
         Settings {
             application: application.to_owned(),
             shows_keys: false,
+            erase_within: None,
             directory: None,
             batch_interval: Duration::from_secs(1),
             checkpoint_interval: None,
@@ -116,6 +120,10 @@ impl Settings {
     pub(crate) fn checkpoint_interval_ms(&self) -> u64 {
         let interval = self.interval_ms();
         self.checkpoint_interval.map_or(10_000_u64.div_ceil(interval) * interval, |chosen| chosen.as_millis() as u64)
+    }
+
+    pub(crate) fn erase_within_ms(&self) -> Option<u64> {
+        self.erase_within.map(|within| u64::try_from(within.as_millis()).unwrap_or(u64::MAX))
     }
 
     /// Returns how much earlier than task 0 this task makes its full checkpoints.
@@ -214,6 +222,17 @@ impl Settings {
             format!("log_segment_bytes is {}, it must be 64 KiB to 1 TiB", self.log_segment_bytes),
         )?;
         check(self.retained_checkpoints > 0, "retained_checkpoints is 0, it must be at least 1".into())?;
+        let least_ms = interval.saturating_mul(checkpoints_per_deadline(self));
+        check(
+            self.erase_within_ms().is_none_or(|within_ms| within_ms >= least_ms),
+            format!(
+                "erase_within is {:?}, but replacing {} checkpoints with batches of {interval} ms needs {:?}. Allow that much, or \
+                 choose a shorter batch interval",
+                self.erase_within.unwrap_or_default(),
+                self.retained_checkpoints,
+                Duration::from_millis(least_ms)
+            ),
+        )?;
         if let Some(bytes) = self.memory.filter(|bytes| *bytes < USUAL_MEMORY_BYTES) {
             let advice =
                 "The unit is bytes: for 512 MiB, write memory(mebibytes(512)), or memory_bytes=512 * 2**20 in Python";

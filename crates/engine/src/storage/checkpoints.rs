@@ -20,7 +20,9 @@ use millpond_connector::bytes::{Reader, Writer};
 use millpond_connector::error::{Error, ErrorKind, Result};
 use millpond_connector::files::{FileStore, FileVersion, Finished};
 use millpond_connector::time::BatchTime;
-use millpond_state::{LocalSnapshotStore, Manifest, Snapshot, SnapshotFile, SnapshotStore, StateReader};
+use millpond_state::{
+    LocalSnapshotStore, Manifest, Snapshot, SnapshotFile, SnapshotStore, StateReader, collect_garbage,
+};
 use millpond_wal::durable::{create_private, delete, failed};
 
 use super::names::{of_checkpoint, prefix};
@@ -265,7 +267,9 @@ impl Stored {
         snapshots.publish(self.manifest.batch, &Manifest { meta, ..self.manifest.clone() }.encode()?)?;
         // Later ones are of batches that were planned here and never committed (CL4).
         let mut others = snapshots.batches()?.into_iter().filter(|batch| *batch != self.manifest.batch);
-        Ok(others.try_for_each(|batch| snapshots.withdraw(batch))?)
+        others.try_for_each(|batch| snapshots.withdraw(batch))?;
+        // A standby publishes no checkpoint, which would delete their files.
+        Ok(collect_garbage(snapshots).map(drop)?)
     }
 
     /// Returns each file with the name of its object.

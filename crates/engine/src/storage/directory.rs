@@ -109,6 +109,7 @@ impl Directory {
             retained_snapshots: settings.retained_checkpoints,
             backend: settings.state_backend,
             defer_compaction: true,
+            is_rewritten: settings.erase_within.is_some(),
             open_files_limit: open_files_limit(storage.map_or(1, |storage| storage.task.count)),
             ..StoreOptions::default()
         };
@@ -278,6 +279,7 @@ impl Directory {
             additions: None,
             parser: Some(PARSER),
             has_older_rows: Some(false),
+            erased: None,
         };
         let store = self.store(None, &[])?;
         publish(&store, &*self.snapshots, &manifest)?;

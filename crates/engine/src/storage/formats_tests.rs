@@ -46,7 +46,8 @@ fe ff ff ff ff ff ff ff                          # its value, -2
 01 00 00 00 03 00 00 00 6f 75 74                 # of one part
 ac 0d 00 00 00 00 00 00                          # the last batch of their replay
 01 00 00 00 04                                   # parser
-01 00 00 00 00                                   # no older rows";
+01 00 00 00 00                                   # no older rows
+01 00 00 00 d0 07 00 00 00 00 00 00              # erased";
 
 #[test]
 fn the_bytes_are_those_of_the_page() {
@@ -77,6 +78,7 @@ fn the_bytes_are_those_of_the_page() {
         additions: Some(Additions { names: vec!["out".into()], replayed: BatchTime::from_ms(3500) }),
         parser: Some(4),
         has_older_rows: Some(false),
+        erased: Some(BatchTime::from_ms(2000)),
     };
     check("the engine's section", &manifest.encode(), MANIFEST);
 }

@@ -56,6 +56,8 @@ struct Rows {
     bytes: u64,
     /// Table files, oldest first: one with all rows, then those with changes.
     tables: Vec<Table>,
+    /// The next table file has all rows, whether or not any has changed.
+    is_stale: bool,
 }
 
 #[derive(Clone, Copy)]
@@ -90,13 +92,15 @@ impl Rows {
     fn wants_whole_table(&self) -> bool {
         let whole_bytes = self.tables.first().map_or(0, |whole| whole.bytes);
         let change_bytes: u64 = self.tables.iter().skip(1).map(|changes| changes.bytes).sum();
-        self.tables.is_empty() || self.tables.len() >= TABLES_LIMIT || change_bytes > whole_bytes.max(SMALL_TABLE_BYTES)
+        let is_long = self.tables.len() >= TABLES_LIMIT || change_bytes > whole_bytes.max(SMALL_TABLE_BYTES);
+        self.tables.is_empty() || self.is_stale || is_long
     }
 
     /// Records that a table file was written from the current rows.
     fn written(&mut self, table: Table, whole: bool) {
         if whole {
             self.tables.clear();
+            self.is_stale = false;
         }
         self.tables.push(table);
         self.bytes -= std::mem::take(&mut self.changed).iter().map(|key| row_bytes(key, &[])).sum::<u64>();
@@ -257,8 +261,8 @@ impl MemoryDatabase {
     fn write_tables(&self) -> Result<Vec<Written>> {
         let operators = self.read();
         let mut written = Vec::new();
-        for (operator, rows) in operators.iter().filter(|(_, rows)| rows.tables.is_empty() || !rows.changed.is_empty())
-        {
+        let is_due = |rows: &Rows| rows.tables.is_empty() || rows.is_stale || !rows.changed.is_empty();
+        for (operator, rows) in operators.iter().filter(|(_, rows)| is_due(rows)) {
             let number = self.next_table.fetch_add(1, Ordering::Relaxed);
             let mut writer = TableWriter::new(table_path(&self.directory, number));
             writer.create()?;
@@ -272,6 +276,16 @@ impl MemoryDatabase {
             written.push(Written { operator: operator.clone(), table: Table { number, bytes: size(&path)? }, whole });
         }
         Ok(written)
+    }
+
+    /// Makes the next checkpoint write all rows of the operators that have changes. Returns the size of their files so far.
+    pub(crate) fn rewrite(&self) -> u64 {
+        let mut bytes = 0;
+        for rows in self.write().values_mut().filter(|rows| rows.tables.len() > 1 || !rows.changed.is_empty()) {
+            rows.is_stale = true;
+            bytes += rows.tables.iter().map(|table| table.bytes).sum::<u64>();
+        }
+        bytes
     }
 
     /// Returns the size of each operator's table files in bytes.

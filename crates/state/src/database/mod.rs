@@ -8,6 +8,8 @@ mod merges;
 #[cfg(feature = "rocksdb")]
 mod readers;
 #[cfg(feature = "rocksdb")]
+mod rewrites;
+#[cfg(feature = "rocksdb")]
 mod rocks;
 mod table;
 
@@ -223,6 +225,24 @@ impl Database {
             #[cfg(feature = "rocksdb")]
             Database::Rocks(rocks) => rocks.steer_compaction(),
             Database::Memory(_) => Ok(()),
+        }
+    }
+
+    /// Keeps removed keys and replaced values out of the files of the next [`link`](Self::link). Returns the size of the new files.
+    pub(crate) fn rewrite(&self) -> Result<u64> {
+        match self {
+            #[cfg(feature = "rocksdb")]
+            Database::Rocks(rocks) => rocks.rewrite(),
+            Database::Memory(memory) => Ok(memory.rewrite()),
+        }
+    }
+
+    /// Ends all compactions, for good.
+    pub(crate) fn interrupt(&self) {
+        match self {
+            #[cfg(feature = "rocksdb")]
+            Database::Rocks(rocks) => rocks.db.cancel_all_background_work(false),
+            Database::Memory(_) => {}
         }
     }
 

@@ -7,6 +7,7 @@
 use super::exit::{Busy, ClosedBeforeExit};
 use super::merges::{Merges, STALLING_RUNS, TINY_BYTES, YOUTH};
 use super::readers::Readers;
+use super::rewrites::{SHORTEST_MANIFEST, beside_others};
 use super::{EachRow, Found, Layout};
 use crate::error::{Error, ErrorKind, Result};
 use crate::files;
@@ -25,7 +26,7 @@ use std::time::Instant;
 type Db = DBWithThreadMode<MultiThreaded>;
 
 /// Returns the name of an operator's column family. The prefix distinguishes it from RocksDB's own `default`.
-fn family_name(operator: &str) -> String {
+pub(super) fn family_name(operator: &str) -> String {
     format!("operator:{operator}")
 }
 
@@ -42,14 +43,16 @@ impl Error {
 }
 
 pub(crate) struct RocksDatabase {
-    db: ClosedBeforeExit<Db>,
-    path: PathBuf,
+    pub(super) db: ClosedBeforeExit<Db>,
+    pub(super) path: PathBuf,
     family_options: Options,
     /// For table files with [`Layout::Plain`].
     plain_options: Options,
-    writes: WriteOptions,
+    pub(super) writes: WriteOptions,
     pub(super) readers: Readers,
-    operators: Mutex<BTreeSet<String>>,
+    pub(super) operators: Mutex<BTreeSet<String>>,
+    /// The operators that have not changed since their last rewrite began.
+    pub(super) rewritten: Mutex<BTreeSet<String>>,
     /// The families that were created in advance, and that no operator has taken yet.
     spare: Mutex<BTreeSet<String>>,
     opened: Instant,
@@ -86,6 +89,10 @@ impl RocksDatabase {
         // By default, each column family would start 16 threads.
         db_options.set_max_file_opening_threads(options.background_threads.max(2) as i32);
         db_options.set_max_open_files(options.open_files_limit);
+        if options.is_rewritten {
+            let shortest = db_options.get_options_from_string(SHORTEST_MANIFEST);
+            db_options = shortest.map_err(|error| Error::database("limit the manifest", path, error))?;
+        }
         let spare = BTreeSet::from_iter(expected.iter().filter(|_| operators.is_empty()).map(|name| family_name(name)));
         let families = std::iter::once("default".to_string())
             .chain(operators.iter().map(|operator| family_name(operator)))
@@ -105,6 +112,7 @@ impl RocksDatabase {
             writes,
             readers: Readers::default(),
             operators,
+            rewritten: Mutex::default(),
             spare: Mutex::new(spare),
             opened,
             merges,
@@ -112,13 +120,13 @@ impl RocksDatabase {
         })
     }
 
-    fn family(&self, operator: &str) -> Result<std::sync::Arc<rocksdb::BoundColumnFamily<'_>>> {
+    pub(super) fn family(&self, operator: &str) -> Result<std::sync::Arc<rocksdb::BoundColumnFamily<'_>>> {
         self.db.cf_handle(&family_name(operator)).ok_or_else(|| {
             Error::misuse(format!("operator `{operator}` has no column family in {}", self.path.display()))
         })
     }
 
-    fn error(&self, doing: &str, error: rocksdb::Error) -> Error {
+    pub(super) fn error(&self, doing: &str, error: rocksdb::Error) -> Error {
         Error::database(doing, &self.path, error)
     }
 
@@ -208,15 +216,16 @@ impl RocksDatabase {
         let family = self.family(operator)?;
         let mut options = IngestExternalFileOptions::default();
         options.set_move_files(true);
-        self.db
-            .ingest_external_file_cf_opts(&family, &options, files)
-            .map_err(|error| self.error(&format!("ingest table files of `{operator}`"), error))
+        let ingested = self.db.ingest_external_file_cf_opts(&family, &options, files);
+        lock(&self.rewritten).remove(operator);
+        ingested.map_err(|error| self.error(&format!("ingest table files of `{operator}`"), error))
     }
 
     /// Writes small changes of several operators in one atomic batch.
     pub(crate) fn write<'r>(&self, changes: impl Iterator<Item = (&'r str, &'r Rows)>) -> Result<()> {
-        let mut batch = WriteBatch::default();
+        let (mut batch, mut changed) = (WriteBatch::default(), BTreeSet::new());
         for (operator, rows) in changes {
+            changed.insert(operator);
             let family = self.family(operator)?;
             for (key, value) in rows.iter() {
                 match value {
@@ -225,7 +234,9 @@ impl RocksDatabase {
                 }
             }
         }
-        self.db.write_opt(batch, &self.writes).map_err(|error| self.error("write changes", error))
+        let written = self.db.write_opt(batch, &self.writes);
+        lock(&self.rewritten).retain(|operator| !changed.contains(&**operator));
+        written.map_err(|error| self.error("write changes", error))
     }
 
     /// Flushes, and hard-links the current state into the new directory `to`.
@@ -241,7 +252,7 @@ impl RocksDatabase {
             .map_err(|error| self.error("link a checkpoint", error))
     }
 
-    fn tables(&self) -> Result<Vec<rocksdb::LiveFile>> {
+    pub(super) fn tables(&self) -> Result<Vec<rocksdb::LiveFile>> {
         self.db.live_files().map_err(|error| self.error("list table files", error))
     }
 
@@ -287,10 +298,8 @@ impl RocksDatabase {
     }
 
     /// Waits for the merge. If it fails, so does the next write.
-    fn merge_all(&self, operator: &str) -> Result<()> {
-        let mut options = rocksdb::CompactOptions::default();
-        options.set_exclusive_manual_compaction(false);
-        self.db.compact_range_cf_opt(&self.family(operator)?, None::<&[u8]>, None::<&[u8]>, &options);
+    pub(super) fn merge_all(&self, operator: &str) -> Result<()> {
+        self.db.compact_range_cf_opt(&self.family(operator)?, None::<&[u8]>, None::<&[u8]>, &beside_others());
         Ok(())
     }
 

@@ -110,6 +110,7 @@ pub(super) fn engine(input: &[u8]) {
         additions: fields.option(|fields| Additions { names: fields.list(Fields::text), replayed: fields.time() }),
         parser: fields.option(|fields| fields.u8() % PARSER + 1),
         has_older_rows: fields.option(|fields| fields.u8() & 1 == 1),
+        erased: fields.option(Fields::time),
     };
     comes_back(&manifest, Manifest::decode, Manifest::encode);
 }

@@ -176,6 +176,10 @@ impl Metrics {
         self.observe(&UPLOAD_DURATION, "", took.as_secs_f64());
     }
 
+    pub(crate) fn erased(&self, before: BatchTime) {
+        self.set(&ERASED, "", seconds(before.as_ms()));
+    }
+
     pub(crate) fn state(&self, state: &OperatorState) {
         self.set(&STATE_KEYS, &state.operator, state.keys as f64);
         self.set(&STATE_RESIDENT, &state.operator, state.memory_bytes as f64);

@@ -80,6 +80,8 @@ families! {
         "Batch time of the newest checkpoint that another machine of the cluster can fetch.";
     UPLOAD_DURATION: Histogram "millpond_upload_duration_seconds",
         "Duration of uploading a checkpoint, in parallel with the batches.";
+    ERASED: Gauge "millpond_erased_timestamp_seconds",
+        "With erase_within, the batch time before which all removed keys have left the files.";
     RECOVERIES: Counter "millpond_recoveries_total", "Recoveries inside the process.";
     TASK_RETRIES: Counter "millpond_task_retries_total", "Tasks tried again after an error.";
     SPECULATIVE_TASKS: Counter "millpond_speculative_tasks_total", "Tasks started again while a slow first attempt ran.";

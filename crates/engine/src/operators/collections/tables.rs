@@ -14,6 +14,7 @@ use super::{Collection, CollectionSize, Lock, Stored};
 use crate::compute::exec::Task;
 use crate::compute::rdd::RddEnv;
 use crate::graph::Graph;
+use crate::operators::stale_keys::{Schedule, never_spent};
 use crate::operators::state::map_with_state::FOREVER_MS;
 use crate::operators::state::{
     AnyKeyed, AnyOperator, ComputeOnce, Entries, IsDropped, KeyType, NEVER, Resumed, Row, RunHeader, Salts,
@@ -124,6 +125,11 @@ impl Tables {
         let tables = Arc::new(Tables { sizes, values, kind, lock, expiry, salts: Arc::default(), bucket_ms });
         let own = tables.clone();
         graph.schedule_by_arrival(Box::new(move |env| Times::due_ms(&own.expiry.operator()?, &own.salts, env)));
+        let own = tables.clone();
+        graph.sweep_schedule(Box::new(move || {
+            let owners = vec![(own.sizes.opened()?.states, never_spent())];
+            Ok(Some(Schedule { entries: own.expiry.operator()?, owners }))
+        }));
         Layout::of_collection(kind.of, &tables).offer(graph, &tables.sizes.name);
         tables
     }

@@ -22,6 +22,7 @@ use crate::graph::run::BatchRun;
 use crate::graph::scope::Scope;
 use crate::graph::stream::{DStream, Node};
 use crate::operators::replacements::GraphReplacements;
+use crate::operators::stale_keys::{IsSpent, Schedule};
 use crate::operators::state::{Item, KeyedState, PageTable, Row, ShowKey, Stateful, Trees, Types, forgets, whole_rows};
 
 /// Merges records before the exchange, given the operator's name, the codec of its keys and the watermark before the batch.
@@ -63,7 +64,7 @@ impl<'g, K: Key, V: Send + 'static> EventStream<'g, (K, V)> {
         let (keyed, wiring, downstream) = self.wire(Lates::of::<(K, L)>(name), rules.holds(), combine);
         let (settings, rules) = (rules.settings(), Arc::new(rules));
         let pages = Arc::<Paged<R::First, R::Second>>::default();
-        let of_batches = pages.clone();
+        let (of_batches, ends, of_sweeps) = (pages.clone(), wiring.ends.clone(), rules.clone());
         let results = keyed.keyed_operator(name, R::KIND, KeyedState::add_rows, move |batch, run| {
             let late = keep_late(&wiring.lates, run, as_late)?;
             let event = wiring.batch(run, rules.table_ms(run)?)?;
@@ -74,6 +75,17 @@ impl<'g, K: Key, V: Send + 'static> EventStream<'g, (K, V)> {
             && let Some(types) = operator.stored_types()
         {
             types.set_parts(R::parts());
+            let owner = KeyedState::<K, OfKey<R::State>>::of(&**operator).any.clone();
+            let is_spent: IsSpent = Arc::new(move |row| {
+                let state = row.downcast_ref::<OfKey<R::State>>().map(|row| &row.state);
+                state.is_some_and(|state| of_sweeps.due_ms(state).is_none() && of_sweeps.is_empty(state))
+            });
+            graph.sweep_schedule(Box::new(move || {
+                Ok(Some(Schedule {
+                    entries: ends.operator()?,
+                    owners: vec![(owner.opened()?.states, is_spent.clone())],
+                }))
+            }));
             let (mut used, mut trees) = (R::pages().into_iter(), Vec::<Arc<dyn Trees>>::new());
             if let Some(parts) = used.next() {
                 trees.push(add_pages(graph, name, types.followed_at(parts), &pages.0));

@@ -10,11 +10,12 @@ use millpond_state::{Operator, hash};
 use serde_json::Value as Json;
 
 use super::keyed::AnyKeyed;
-use super::{PageTable, Timeline, TimerRow, Trees};
+use super::{Opened, PageTable, Timeline, TimerRow, Trees};
 use crate::compute::exec::Effect;
 use crate::compute::rdd::{Key, RddEnv, Skipped, Value};
 use crate::graph::Graph;
 use crate::operators::calls::{CallBook, ToSkip, each_batch, json, letter};
+use crate::operators::stale_keys::{IsSpent, Schedule, never_spent};
 
 /// Follows the name of an operator where the answers of a batch record a dropped state.
 pub(crate) const FORGOTTEN: &str = "/forgotten";
@@ -38,7 +39,22 @@ pub(crate) fn forgets<K: Key>(graph: &Graph<'_>, name: &str, sweep: Sweep) {
 
 /// Like [`forgets`], for one state and its timers over batch time.
 pub(super) fn obey_orders<K: Key, S: Value>(graph: &Graph<'_>, name: &str, keyed: Arc<AnyKeyed>) {
+    sweep_times(graph, keyed.clone());
     forgets::<K>(graph, name, of_states(keyed, |state| json(state.downcast_ref::<S>()?)));
+}
+
+/// Lets `erase_within` take removed keys out of the timeouts and the timers of an operator.
+fn sweep_times(graph: &Graph<'_>, keyed: Arc<AnyKeyed>) {
+    let of_timeouts = keyed.clone();
+    graph.sweep_schedule(Box::new(move || {
+        let Opened { states, timeout_ms, times, .. } = of_timeouts.opened()?;
+        Ok(timeout_ms.and(times).map(|entries| Schedule { entries, owners: vec![(states, never_spent())] }))
+    }));
+    graph.sweep_schedule(Box::new(move || {
+        let Opened { timers, timer_times, .. } = keyed.opened()?;
+        let has_none: IsSpent = Arc::new(|row| row.downcast_ref::<TimerRow>().is_some_and(|row| row.at_ms.is_empty()));
+        Ok(timer_times.zip(timers).map(|(entries, timers)| Schedule { entries, owners: vec![(timers.erased(), has_none)] }))
+    }));
 }
 
 /// Drops the whole row of a key, with the trees that it has in `pages`.

@@ -46,7 +46,7 @@ pub(crate) struct Opened {
     /// Set if the operator can have timers.
     pub(crate) timers: Option<Operator<TimerRow>>,
     /// Their schedule. It is `times`, unless a timeout has that.
-    timer_times: Option<Operator<Row>>,
+    pub(super) timer_times: Option<Operator<Row>>,
     has_initial: bool,
     salts: Arc<Salts>,
     /// Whether the state was empty when the store was opened.

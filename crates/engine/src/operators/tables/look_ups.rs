@@ -12,6 +12,7 @@ use serde::Serialize;
 
 use super::batch::TableBatch;
 use super::derived::DerivedTable;
+use super::loads::Waiting;
 use super::{MaterializedTable, edits};
 use crate::compute::exec::Stage;
 use crate::compute::rdd::{Key, Value};
@@ -54,7 +55,8 @@ pub(crate) struct OpenTable {
 
 impl<'g, K: Key, R: Value> MaterializedTable<'g, K, R> {
     /// Lets the [entities](crate::Graph::entities) that are described after this call read any row, as it is after the changes of
-    /// their batch. Their input waits until the table is loaded, as that of a [join](DStream::left_join_table) does.
+    /// their batch. Their input waits until the table is loaded, as that of a [join](DStream::left_join_table) does. Call
+    /// modifiers such as [`loaded_once`](Self::loaded_once) before.
     ///
     /// In a cluster, each task keeps a copy of the whole table, named `NAME.copy`. It is a batch or two behind.
     pub fn lookup(&self) -> Lookup<K, R> {
@@ -71,7 +73,6 @@ impl<'g, K: Key, R: Value> MaterializedTable<'g, K, R> {
             Ok(OpenTable { stage: rows.clone(), rows, keys, shards: run.env.shards })
         };
         graph.with_program(|parts| {
-            parts.tables.joins[*number].waiting = parts.tables.joins[self.number].waiting;
             parts.tables.offered.push(Offered { number: *number, original: self.number, open: Arc::new(open) });
             Lookup(parts.tables.offered.len() - 1, PhantomData)
         })
@@ -87,7 +88,11 @@ impl<'g, K: Key, R: Value> MaterializedTable<'g, K, R> {
             parts.state.companions.push((self.state_name().to_string(), COPY.into()));
         });
         let copy = Self::keeping(&name, edits::to_all_tasks(edits, &format!("{name}.edits")), |_, _| Ok(None));
-        copy.derived("a copy", self.state_name())
+        let copy = copy.derived("a copy", self.state_name());
+        match self.place.graph.with_program(|parts| parts.tables.joins[self.number].waiting) {
+            Waiting::Once => copy.loaded_once(),
+            waiting => copy.with_waiting(waiting),
+        }
     }
 }
 

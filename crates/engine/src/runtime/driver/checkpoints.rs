@@ -57,6 +57,7 @@ impl Driver {
             additions: None,
             parser: newest.parser,
             has_older_rows: newest.has_older_rows,
+            erased: newest.erased,
         }
     }
 
@@ -72,7 +73,9 @@ impl Driver {
                     self.reporting.checkpointed(CheckpointInfo { batch, took, bytes: written.bytes });
                     // In the middle of a replay, the state may be that of a program which will be refused.
                     let is_compared = self.outputs.replayed(batch) == batch;
-                    let is_wanted = self.machine.has_news() || !self.reporting.status.read().upkeep.is_empty();
+                    let is_wanted = self.machine.has_news()
+                        || self.erasure.is_under_way()
+                        || !self.reporting.status.read().upkeep.is_empty();
                     // The last upload would wait for one with a low priority.
                     if !self.clock.is_stopping()
                         && self.alone.as_mut().is_none_or(|alone| is_compared && alone.wants_upload(is_wanted))
@@ -83,6 +86,9 @@ impl Driver {
                 // After a failure the checkpoint is valid; only disk space was not freed.
                 let cleaned = self.checkpointed(batch);
                 self.reporting.upkept(Upkeep::CleanLog, cleaned.as_ref().err(), self.clock.now_ms());
+                if !written.incremental {
+                    self.erase();
+                }
                 self.settle_orders(self.machine.committed);
                 Event::Written { batch }
             }

@@ -135,6 +135,7 @@ impl Driver {
             elapsed_ms,
             looks_ahead,
             may_skip,
+            sweeps: !is_trial && self.erasure.sweeps(batch),
             is_fixed,
             legacy,
             incidents,

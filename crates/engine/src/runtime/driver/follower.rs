@@ -106,8 +106,8 @@ impl Driver {
     /// Publishes a checkpoint of a batch that all sinks have, if one is due. Later results keep their output for a takeover.
     fn save_followed(&mut self, committed: BatchTime) -> Result<()> {
         let waited_ms = committed.as_ms().saturating_sub(self.journal.manifest.batch.as_ms());
-        if waited_ms == 0 || waited_ms < self.settings.checkpoint_interval_ms() && self.following.bytes < WAITING_BYTES
-        {
+        let is_due = waited_ms >= self.settings.checkpoint_interval_ms() || committed >= self.erasure.due();
+        if waited_ms == 0 || !is_due && self.following.bytes < WAITING_BYTES {
             return Ok(());
         }
         if self.with_results(committed)?.last() != Some(&committed) {
@@ -115,7 +115,7 @@ impl Driver {
         }
         self.publish_results(self.manifest_after(committed, || self.following.log_end))?;
         self.following.bytes = self.journal.plans.results().map(|(_, result)| result.bytes()).sum();
-        self.checkpointed(committed)
+        self.checkpointed(committed).map(|()| self.erase())
     }
 }
 

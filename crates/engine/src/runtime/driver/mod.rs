@@ -5,6 +5,7 @@
 //!
 //! - `start` and `recover` lead from an opened directory to the first batch, with `results`, `delivery` and `replay`.
 //! - `lifecycle` then takes a step for each message. `commands` plans, computes and commits, and `checkpoints` saves.
+//!   After a checkpoint, `erasure` makes the files forget.
 //! - `pacing` finds out when no batch is needed, and `waiting` and `watch` do what goes on without one.
 //! - `failures` turns errors into events. `search` finds the record that causes one, and `withdraw` takes back its plan.
 //! - `admin` carries out the commands of operators, `calls` serves requests and calls, and `follower` applies another's results.
@@ -15,6 +16,7 @@ pub(crate) mod calls;
 mod checkpoints;
 mod commands;
 mod delivery;
+mod erasure;
 mod failures;
 mod follower;
 pub(crate) mod lifecycle;
@@ -51,6 +53,7 @@ use crate::observe::reporting::Reporting;
 use crate::observe::samples::Samples;
 use crate::observe::stall_detector::StallDetector;
 use crate::observe::status::Upkeep;
+use crate::protocol::erasure::Erasure;
 use crate::protocol::machine::{Command, Event, Machine};
 use crate::protocol::memory::Memory;
 use crate::protocol::role;
@@ -79,6 +82,7 @@ pub(crate) struct Driver {
     clock: BatchClock,
     mailbox: Mailbox,
     machine: Machine,
+    erasure: Erasure,
     inputs: Inputs,
     outputs: Outputs,
     state: ProgramState,
@@ -226,6 +230,11 @@ impl Driver {
         while let Some(event) = events.pop_front() {
             let has_recovered = matches!(event, Event::Recovered { .. });
             (self.machine.capacity, self.machine.quiet_until_ms) = (self.inputs.capacity(), self.quiet_until_ms());
+            if has_recovered {
+                self.erasure.recovered();
+            }
+            self.machine.full_due = self.erasure.due();
+            self.machine.quiet_until_ms = self.machine.quiet_until_ms.min(self.machine.full_due.as_ms());
             self.hold_for_calls();
             self.machine.stop_pace = self.stop_pace();
             let commands = self.machine.handle(event);
@@ -275,6 +284,7 @@ impl Driver {
     fn go_live(&mut self) {
         self.clock.continue_from(self.machine.planned);
         self.show_clock();
+        self.show_erased();
         self.begin_contacts();
         self.show();
         let now_ms = self.clock.now_ms();
@@ -342,6 +352,7 @@ impl Driver {
             }
             Message::Cleaned(outcome) => {
                 self.reporting.upkept(Upkeep::CleanStore, outcome.as_ref().err(), self.clock.now_ms());
+                outcome.iter().for_each(|()| self.store_cleaned());
                 None
             }
             Message::Uploaded(outcome) => {

@@ -16,6 +16,7 @@ use crate::observe::samples::Samples;
 use crate::observe::stall_detector::StallDetector;
 use crate::observe::status::Status;
 use crate::operators::program::Program;
+use crate::protocol::erasure::Erasure;
 use crate::protocol::legacy::inherited::Traces;
 use crate::protocol::machine::{Machine, Schedule};
 use crate::protocol::manifest::Manifest;
@@ -149,6 +150,7 @@ impl Opened {
             admin: Default::default(),
             barriers: Default::default(),
             machine: Machine::new(schedule, manifest.batch, manifest.batch, journal.plans.planned()),
+            erasure: Erasure::new(&settings, manifest.zero, manifest.batch, manifest.erased),
             turn: Turn::new(resources.turns.clone(), mailbox.sender()),
             settings,
             clock,

@@ -5,6 +5,7 @@ pub(crate) mod accumulator_totals;
 pub(crate) mod checkpoint_writer;
 mod failed_requests;
 pub(crate) mod questions;
+mod rewrite;
 pub(crate) mod workers;
 
 use std::sync::Arc;
@@ -19,6 +20,7 @@ use millpond_state::{Frozen, SnapshotStore, StateStore};
 use self::accumulator_totals::Totals;
 use self::checkpoint_writer::{CheckpointWriter, Write, WriteJob};
 use self::questions::Reading;
+use self::rewrite::Rewriting;
 use self::workers::{BatchRunner, Compute, Computed, Job};
 use super::mailbox::{Mailbox, Message};
 use crate::operators::program::Program;
@@ -55,6 +57,7 @@ pub(crate) struct ProgramState {
     computing_since_ms: u64,
     writer: Worker<WriteJob>,
     writing_since: Instant,
+    rewriting: Rewriting,
 }
 
 impl ProgramState {
@@ -103,6 +106,7 @@ impl ProgramState {
             computing_since_ms: 0,
             writer,
             writing_since: runtime.now(),
+            rewriting: Rewriting::default(),
         })
     }
 
@@ -256,6 +260,10 @@ impl ProgramState {
         Ok(Manifest::decode(&self.manifest(oldest)?.meta)?.log)
     }
 
+    pub(crate) fn oldest_checkpoint(&self) -> Result<BatchTime> {
+        Ok(BatchTime::from_ms(self.directory.snapshots.batches()?.first().copied().unwrap_or_default()))
+    }
+
     pub(crate) fn manifest(&self, batch_ms: u64) -> Result<millpond_state::Manifest> {
         Ok(millpond_state::Manifest::decode(&self.directory.snapshots.manifest(batch_ms)?)?)
     }
@@ -281,12 +289,13 @@ impl ProgramState {
     /// Releases all state in memory.
     pub(crate) fn close_store(&mut self) {
         self.shown = None;
+        self.rewriting.end(self.store.as_ref());
         close_store(&self.operators, self.store.take());
     }
 
     /// Ends the threads and closes the store. Returns the directory, which stays locked.
     pub(crate) fn close(self, mailbox: Mailbox) -> Directory {
-        let ProgramState { directory, operators, store, computer, writer, viewer, .. } = self;
+        let ProgramState { directory, operators, store, computer, writer, viewer, mut rewriting, .. } = self;
         computer.close();
         viewer.into_iter().for_each(Worker::close);
         // Frozen state would keep the database open.
@@ -295,6 +304,7 @@ impl ProgramState {
         writer.close();
         // An unread report may hold some too.
         drop(mailbox);
+        rewriting.end(store.as_ref());
         close_store(&operators, store);
         directory
     }

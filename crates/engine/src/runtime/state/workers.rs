@@ -20,6 +20,7 @@ use crate::observe::listen::{Bus, Event, OutputOperationInfo};
 use crate::observe::metrics::{Metrics, OperatorState};
 use crate::operators::calls::{AfterCommit, CallBook};
 use crate::operators::program::Program;
+use crate::operators::stale_keys::{OpenSchedule, sweep};
 use crate::protocol::BatchTimes;
 use crate::protocol::settings::{SHARDS, Settings};
 use crate::runtime::mailbox::Message;
@@ -68,6 +69,8 @@ pub(crate) struct Job {
     pub(crate) looks_ahead: bool,
     /// Of the missed batches, only those for which an operator is due have to be computed.
     pub(crate) may_skip: bool,
+    /// Removed keys leave the schedules of timers before it begins.
+    pub(crate) sweeps: bool,
     /// A reader may have seen its results.
     pub(crate) is_fixed: bool,
     pub(crate) legacy: Arc<millpond_connector::Legacy>,
@@ -133,6 +136,7 @@ pub(crate) struct BatchRunner {
     hidden: Arc<[Arc<str>]>,
     /// Maintenance of windows and tables, run after the outputs.
     upkeep: Vec<Box<dyn Output>>,
+    swept: Vec<OpenSchedule>,
     joins: Vec<JoinedKeys>,
     pub(super) outside: Arc<CallBook>,
     pub(super) after_commit: Vec<Arc<dyn AfterCommit>>,
@@ -187,6 +191,7 @@ impl BatchRunner {
                 .map(|state| state.name.clone())
                 .collect(),
             upkeep: std::mem::take(&mut parts.graph.upkeep),
+            swept: std::mem::take(&mut parts.state.schedules),
             joins: std::mem::take(&mut parts.graph.joins),
             outside: parts.calls.outside.clone(),
             after_commit: parts.calls.after_commit.clone(),
@@ -237,17 +242,28 @@ impl BatchRunner {
         self.executor.is_small.store(job.records <= SMALL_RECORDS && is_awaited, Ordering::Relaxed);
         let span = tracing::info_span!("batch", time = %times.last);
         let _entered = span.enter();
+        let log_changes = || {
+            if let Some(result) = job.result.clone() {
+                store.log_changes(Arc::new(move |parts| result.add_changes(parts)));
+            }
+        };
+        let mut swept = Ok(());
+        if job.sweeps {
+            log_changes();
+            swept = caught(|| sweep(&self.swept, store, self.executor.pool.threads()));
+        }
         // Each batch of the range reads the previous one's changes, so they must stay in memory. The range was
         // planned because they fitted, but the memory limit may have been lowered since.
         store.hold_changes(self.is_several(*times));
         let attempt = || {
-            if let Some(result) = job.result.clone() {
-                store.log_changes(Arc::new(move |parts| result.add_changes(parts)));
-            }
+            log_changes();
             self.attempt(&job, targets.clone(), listener_clock, trial)
         };
-        let Attempt { outcome, mut reported } =
-            if job.requests.is_empty() { attempt() } else { self.without_failing_requests(&job, &attempt) };
+        let Attempt { outcome, mut reported } = match swept {
+            Err(error) => Attempt { outcome: Err((1, error)), reported: Reported::default() },
+            Ok(()) if job.requests.is_empty() => attempt(),
+            Ok(()) => self.without_failing_requests(&job, &attempt),
+        };
         store.end_changes();
         store.computed(times.last.as_ms());
         reported.output_bytes = targets.iter().map(|target| target.largest_bytes()).max().unwrap_or(0);

@@ -296,7 +296,8 @@ impl Fetching<'_> {
         // The log begins anew, so the checkpoint needs nothing of the earlier one.
         let meta = Manifest { log: BlockId([0; 16]), ..manifest }.encode();
         stored.install(&self.snapshots, meta)?;
-        delete(&self.path.join("log"))?;
+        // A standby opens no database, which would replace that of an earlier owner and its removed keys.
+        ["log", "live"].iter().try_for_each(|part| delete(&self.path.join(part)))?;
         let runs = history.runs.iter().copied().map(LogEntry::Run);
         log.recover(&mut |_, _| Ok(()))?;
         append_all(log, runs.chain(plans.into_iter().cloned().map(LogEntry::Plan)).collect())?;

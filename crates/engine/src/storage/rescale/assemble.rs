@@ -261,6 +261,7 @@ impl Assembly<'_> {
             additions: None,
             parser: first.parser,
             has_older_rows: Some(self.old.iter().any(|old| old.manifest.has_older_rows != Some(false))),
+            erased: None,
         })
     }
 }
