@@ -24,6 +24,22 @@ const ENGINE: [&str; 12] = [
 ];
 
 #[test]
+fn the_modules_whose_rows_the_codec_knows_by_their_path_exist() {
+    let names = std::fs::read_to_string(root().join("crates/values/src/codec/trace/names.rs")).expect("a source file");
+    let line = names.lines().find(|line| line.starts_with("const OURS")).expect("the paths");
+    let paths = Vec::from_iter(line.split('"').skip(1).step_by(2));
+    assert!(!paths.is_empty(), "{line}");
+    for path in paths {
+        let (name, module) = path.strip_prefix("millpond_").and_then(|path| path.split_once("::")).expect("a path");
+        let folder = |kind| root().join(kind).join(name).join("src").join(module.replace("::", "/"));
+        assert!(
+            PRODUCT.into_iter().any(|kind| folder(kind).is_dir()),
+            "{path} has moved, so its rows are encoded slowly"
+        );
+    }
+}
+
+#[test]
 fn each_folder_of_the_engine_imports_only_lower_ones() {
     let source = root().join("crates/engine/src");
     for path in files(&source, "rs") {

@@ -138,7 +138,7 @@ def test_a_process_that_was_replaced_serves_no_old_balance(tmp_path):
 
 WORKER = """
 import logging, sys, time, millpond as mp
-logging.basicConfig()
+logging.basicConfig(level=logging.INFO)
 app, visits = mp.StreamingContext("visits", directory="pond", graceful_stop_timeout=60), mp.Channel()
 app.source("visits", visits).running_count("counts")
 with app.start():
@@ -171,6 +171,30 @@ def test_the_test_kit_shows_the_answers_as_output(pond, requests):
     test.advance(30 * 86400).feed("in", [("c", 1)]).tick()
     assert test.output("in.answers") == [("a", 1), ("b", 3), ("c", 4)]
     assert test.running().progress().committed_ms == (30 * 86400 + 3) * 1000
+
+
+def test_the_test_kit_runs_the_real_operator(pond, requests):
+    test = pond(lambda app: totals(app.source("in", requests)).answer(requests))
+    test.feed("in", [("a", Decimal("1.50")), ("a", Decimal("1.50")), ("bad", "text")]).tick().crash()
+    test.feed("in", [("a", Decimal("1.50")), ("a", 7), ("b", 2**70)]).tick()
+    assert test.output("in.answers") == [("a", Decimal("1.50"))] * 3 + [("b", 2**70 + Decimal("1.50"))]
+    (bad, failure), (reused, refusal) = test.output("in.errors")
+    assert (bad, reused) == ("bad", "a")
+    assert "TypeError" in failure
+    assert "belongs to another request" in refusal
+
+
+def test_removed_drops_the_answers_once_and_their_ids_still_count(tmp_path):
+    def ask(id, removes):
+        app = mp.StreamingContext("app", directory=tmp_path / "pond")
+        totals(app.source("in", requests := mp.Requests(id_retention=3600))).answer(requests)
+        if removes:
+            app.removed("in.answers")
+        with app.start(), contextlib.suppress(mp.TaskFailed):
+            return requests.ask_blocking(5, id=id)
+
+    lives = [("a", False), ("a", True), ("b", True), ("b", True), ("b", False), ("a", False)]
+    assert [ask(*life) for life in lives] == [5, None, 10, 10, 10, None]
 
 
 TICKETS = """

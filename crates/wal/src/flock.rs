@@ -4,11 +4,14 @@
 //! the parent was killed, and unlocking it would release the parent's lock. Therefore a forked process first replaces
 //! its copies with meaningless files.
 
-use std::fs::File;
+use std::fs::{File, Metadata};
+use std::hash::{DefaultHasher, Hash, Hasher};
 use std::io;
 use std::ops::Deref;
 use std::os::fd::AsRawFd;
-use std::sync::atomic::{AtomicI32, Ordering};
+use std::os::unix::fs::MetadataExt;
+use std::path::Path;
+use std::sync::atomic::{AtomicI32, AtomicU64, Ordering};
 use std::sync::{Once, OnceLock};
 
 use rustix::fs::{FlockOperation, flock};
@@ -27,6 +30,8 @@ pub(crate) struct LockedFile {
 #[derive(Debug)]
 struct Slot {
     file: AtomicI32,
+    /// The [`identity`] of that file.
+    identity: AtomicU64,
     next: OnceLock<Box<Slot>>,
 }
 
@@ -34,7 +39,7 @@ const FREE: i32 = -1;
 
 impl Slot {
     const fn new() -> Self {
-        Slot { file: AtomicI32::new(FREE), next: OnceLock::new() }
+        Slot { file: AtomicI32::new(FREE), identity: AtomicU64::new(0), next: OnceLock::new() }
     }
 }
 
@@ -49,18 +54,32 @@ impl LockedFile {
             Err(error) => return Err(error),
         }
         handle_forks();
-        let number = file.as_raw_fd();
+        let (number, identity) = (file.as_raw_fd(), identity(&file.metadata()?));
         let mut slot = &SLOTS;
         while slot.file.compare_exchange(FREE, number, Ordering::AcqRel, Ordering::Relaxed).is_err() {
             slot = slot.next.get_or_init(|| Box::new(Slot::new()));
         }
+        slot.identity.store(identity, Ordering::Release);
         Ok(Some(LockedFile { file, slot, process: std::process::id() }))
+    }
+
+    /// Returns whether this process holds the lock of a file. The pid in a note cannot tell, because each container has its own.
+    pub(crate) fn is_locked_here(path: &Path) -> bool {
+        let mut slots = std::iter::successors(Some(&SLOTS), |slot| slot.next.get().map(|next| &**next));
+        path.metadata().is_ok_and(|file| slots.any(|slot| slot.identity.load(Ordering::Acquire) == identity(&file)))
     }
 
     /// Returns false in a forked process.
     pub(crate) fn is_ours(&self) -> bool {
         self.process == std::process::id()
     }
+}
+
+/// Stands for a file as this process has locked it. A forked process gets another number.
+fn identity(file: &Metadata) -> u64 {
+    let mut hasher = DefaultHasher::new();
+    (file.dev(), file.ino(), std::process::id()).hash(&mut hasher);
+    hasher.finish()
 }
 
 impl Deref for LockedFile {
@@ -74,6 +93,7 @@ impl Deref for LockedFile {
 impl Drop for LockedFile {
     fn drop(&mut self) {
         // Before the file is closed and its descriptor is reused.
+        self.slot.identity.store(0, Ordering::Release);
         self.slot.file.store(FREE, Ordering::Release);
         // Closing is not enough: a child process that is just starting may still have a copy of the descriptor, which
         // would keep the lock.

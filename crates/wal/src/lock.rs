@@ -83,7 +83,7 @@ impl DirectoryLock {
             match DirectoryLock::acquire(directory) {
                 Err(error) if error.kind() == ErrorKind::InUse && !left.is_zero() && !is_held_here(directory) => {
                     if left == limit {
-                        tracing::warn!(%error, "the start waits up to {limit:?} for that process to end");
+                        tracing::info!(%error, "the start waits up to {limit:?} for that process to end");
                     }
                     std::thread::sleep(STEP);
                     left = left.saturating_sub(STEP);
@@ -111,7 +111,7 @@ impl Drop for DirectoryLock {
 
 /// A second context of this process is a mistake of the program, so nobody waits for it.
 fn is_held_here(directory: &Path) -> bool {
-    holder(&directory.join(NAME)).starts_with(&format!("process {} since", std::process::id()))
+    [directory, &directory.join(NAME)].into_iter().any(LockedFile::is_locked_here)
 }
 
 /// Describes the holder of the lock, from the file's content.
@@ -156,6 +156,19 @@ mod tests {
         let _copy = lock._directory.as_ref().unwrap().try_clone().unwrap();
         drop(lock);
         DirectoryLock::acquire(directory.path()).unwrap();
+    }
+
+    #[test]
+    fn a_holder_with_the_same_pid_in_another_container_is_not_this_process() {
+        let directory = tempfile::tempdir().unwrap();
+        let own = DirectoryLock::acquire(directory.path()).unwrap();
+        assert!(is_held_here(directory.path()));
+        let note = std::fs::read(own.path()).unwrap();
+        drop(own);
+        let other = File::open(directory.path()).unwrap();
+        other.lock().unwrap();
+        std::fs::write(directory.path().join(NAME), note).unwrap();
+        assert!(!is_held_here(directory.path()));
     }
 
     #[test]

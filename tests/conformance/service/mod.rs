@@ -2,6 +2,7 @@
 
 mod answers;
 mod backlog;
+mod bad_requests;
 mod calls;
 mod clusters;
 mod futures;

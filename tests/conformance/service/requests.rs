@@ -125,6 +125,20 @@ fn answers_of_another_type_are_migrated_or_dropped_and_their_ids_still_count() {
 }
 
 #[test]
+fn each_call_of_removed_drops_the_answers_once_whatever_their_type() {
+    let app = App::new();
+    let life = |removes: bool, ids| {
+        let builder = if removes { app.builder().removed("in.answers") } else { app.builder() };
+        version(builder, (|total| total, |asker| asker), ids).unwrap()
+    };
+    assert_eq!(life(false, ["a", "b"]), [Some(5), Some(10)]);
+    for removes in [true, true, false] {
+        assert_eq!(life(removes, ["a", "c"]), [None, Some(15)]);
+    }
+    assert_eq!(life(true, ["c", "d"]), [None, Some(20)]);
+}
+
+#[test]
 fn the_open_requests_of_calls_are_migrated() {
     let (app, bank) = (App::new(), Server::default());
     bank.0.lock().unwrap().1 = true;

@@ -13,6 +13,7 @@
 //! - `values`: the second codec, and blocks with shapes
 //! - `answers`: recorded answers, open calls and skipped records
 //! - `pushes`: ids, and gaps in sequence numbers
+//! - `requests`: the digests and failures that ids remember
 //! - `service`: a store, answered requests, withdrawn plans and rolling files
 //! - `calendar`: windows of the calendar, and the safeguards of watermarks
 //! - `stored`: reads a fixture's output and checkpoint
@@ -36,6 +37,7 @@ mod newer;
 mod operators;
 mod pushes;
 mod removals;
+mod requests;
 mod rescued;
 mod service;
 mod silence;

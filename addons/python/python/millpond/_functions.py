@@ -26,6 +26,11 @@ _SHORT_GROUP = 16
 _PIECE_RECORDS = 256
 
 
+def add_migration(arguments: dict[str, Any], version: int, migrate: Any, name: str = "migrations") -> None:
+    """Adds a step to the migrations among the arguments of a node."""
+    arguments[name] = sorted((dict(arguments.get(name, [])) | {version: checked(migrate, "schema")}).items())
+
+
 def checked(function: Any, operator: str) -> Any:
     """Refuses what cannot be the function of an operator."""
     if not callable(function):

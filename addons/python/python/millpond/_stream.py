@@ -61,8 +61,7 @@ class Stream:
         return self._plan.add(Node("functions", arguments, before, None, key_type, before.has_event_time, step=step))
 
     def _schema(self, version: int, migrate: Callable[[Any], Any], argument: str = "migrations") -> None:
-        steps = dict(self._node.arguments.get(argument, [])) | {version: _functions.checked(migrate, "schema")}
-        self._node.arguments[argument] = sorted(steps.items())
+        _functions.add_migration(self._node.arguments, version, migrate, argument)
 
     def _sink(self, name: str, sink: Sink, key: Callable[[Any], Any] | None, value: Callable[[Any], Any] | None) -> None:
         if not isinstance(sink, Sink):

@@ -286,7 +286,10 @@ class StreamingContext:
         return records.map(public)
 
     def removed(self, name: str) -> None:
-        """Confirms that a source, a sink or an operator is gone, and lets its position or state go."""
+        """Confirms that a source, a sink or an operator is gone, and lets its position or state go.
+
+        With the name of a source of requests and `.answers`, it drops the answers so far, once. Their ids still count.
+        """
         self._settings["removed"] += [name, name + _table_keys.ENDING]
 
     def renamed(self, old: str, new: str) -> None:

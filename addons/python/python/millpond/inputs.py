@@ -4,7 +4,7 @@ from collections.abc import Callable, Iterable
 from typing import Any, cast
 
 from millpond import _batches, _loops, _millpond, _process
-from millpond._functions import checked
+from millpond._functions import add_migration
 from millpond._types import Duration, milliseconds, wait_ms
 from millpond.connectors import Source
 from millpond.kafka import KafkaTopic
@@ -77,8 +77,7 @@ class Requests[T, A](Source):
 
     def schema(self, version: int, migrate: Callable[[Any], Any]) -> Requests[T, A]:
         """Like `DStream.schema`, for the stored answers."""
-        steps = dict(self._arguments.get("migrations", [])) | {version: checked(migrate, "schema")}
-        self._arguments["migrations"] = sorted(steps.items())
+        add_migration(self._arguments, version, migrate)
         return self
 
     async def ask(self, request: T, *, id: str, timeout: Duration = 60) -> A:

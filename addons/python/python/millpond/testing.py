@@ -9,14 +9,12 @@ from typing import Any
 
 from millpond import _millpond, _mirror, _schedules
 from millpond._types import Duration, milliseconds
-from millpond.connectors import FileSink
 from millpond.context import StreamingContext
 from millpond.errors import Error
 from millpond.kafka import KafkaRecord
 from millpond.postgres import Change
 from millpond.running import Running
 from millpond.state import LiveState
-from millpond.streams import DStream
 
 # The year 2100. Records that are ahead of the clock would not advance the watermark.
 _AFTER_ALL_EVENTS_MS = 4_102_444_800_000
@@ -77,17 +75,18 @@ class Pond:
                 "pond", directory=self._directory.name, batch_interval=self._interval, task_attempts=1, show_keys=True
             )
             self.build(app)
-            for node in [node for node in app._plan.nodes if node.operator == "answer"]:
-                app._plan.nodes.remove(node)
-                DStream(app._plan, node.input or node).sink(
-                    f"{node.arguments['requests'].arguments['name']}.answers", FileSink("answers", format="json")
-                )
             if not self._nodes:
                 default_ms = _AFTER_ALL_EVENTS_MS if any(node.has_event_time for node in app._plan.nodes) else 0
                 self._rig = _millpond.Rig(default_ms if self._start_ms is None else self._start_ms)
             self._nodes = {(node.operator, node.arguments.get("name", "")): node.arguments for node in app._plan.nodes}
+            for node in app._plan.nodes:
+                if node.operator == "answer":
+                    source = node.arguments["requests"].arguments["name"]
+                    self._nodes |= {("sink", f"{source}.{ending}"): {"sink": {}} for ending in ("answers", "errors")}
             for arguments in self._nodes.values():
-                if "channel" in arguments.get("source", {}):
+                if arguments.get("source", {}).get("is_answered"):
+                    arguments |= {"source": arguments["source"] | {"through": None}, "format": "datum"}
+                elif "channel" in arguments.get("source", {}):
                     # A fed channel would read JSON. A fed socket never connects, and reads any format.
                     arguments["source"] = {"kind": "socket", "address": "localhost:1"}
                 elif arguments.get("format") == "changes":
@@ -105,6 +104,7 @@ class Pond:
     def feed(self, source: str, records: Iterable[Any]) -> Pond:
         """Adds records to the next batch of a source. One that reads JSON takes its text, or values that become JSON.
 
+        `Requests` take pairs of an id and a request. Their answers are the output `NAME.answers`, and their errors `NAME.errors`.
         A `PostgresSource` takes a `Change`, such as `Change("insert", 7, row, table="orders")`.
         """
         if isinstance(records, str | bytes):

@@ -197,10 +197,7 @@ pub(crate) fn described(
         let former = settings.former_names(name).into_iter();
         settings.renamed.extend(former.map(|old| (old + ending, format!("{name}{ending}"))));
     }
-    let removed = parts.state.operators.iter().filter(|of| settings.removed.iter().any(|name| name == of.name()));
-    for types in removed.filter_map(|operator| operator.stored_types()) {
-        types.is_expendable.store(true, std::sync::atomic::Ordering::Relaxed);
-    }
+    parts.calls.dropped.iter().for_each(|answers| answers.look_in(&settings.removed));
     let asked_ms = parts.graph.checkpoint_interval.map(|interval| interval.as_millis() as u64);
     if asked_ms.is_some_and(|asked_ms| asked_ms < settings.checkpoint_interval_ms()) {
         settings.checkpoint_interval = parts.graph.checkpoint_interval;

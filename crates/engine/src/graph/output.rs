@@ -170,7 +170,10 @@ impl OutputTarget {
         let Some(send) = &self.send else { return };
         self.sent.fetch_add(records.len() as u64, Ordering::Relaxed);
         let mut held = self.held();
-        let Some((pieces, bytes)) = &mut *held else { return send(batch, records) };
+        let Some((pieces, bytes)) = &mut *held else {
+            drop(held);
+            return send(batch, records);
+        };
         *bytes += records.bytes();
         pieces.push((batch, records));
         if *bytes > HELD_BYTES {

@@ -7,6 +7,7 @@ use std::sync::Arc;
 use millpond_connector::error::{Error, Result};
 use millpond_connector::remedy::FOR_EACH;
 
+use super::calls::dropped::DroppedAnswers;
 use super::calls::{AfterCommit, CallBook};
 use super::replacements::Replacements;
 use super::shuffle::inbox::Inbox;
@@ -93,6 +94,7 @@ pub(crate) struct CallParts {
     pub(crate) in_flight: Vec<u64>,
     /// The sources whose records are answered.
     pub(crate) requests: Vec<Arc<str>>,
+    pub(crate) dropped: Vec<Arc<DroppedAnswers>>,
     /// By the name of their source.
     pub(crate) ids: HashMap<Arc<str>, Arc<Repeated>>,
     /// The operators whose results can come in a later batch than their records.

@@ -1,4 +1,8 @@
 //! Finds the records that make a batch fail, by bisection. [`Trials`] computes the batch again and again, without any effect.
+//!
+//! Most requests need no bisection, because their failure can be `traced` to them.
+
+mod traced;
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -8,7 +12,7 @@ use millpond_connector::remedy::COMMAND;
 
 use crate::compute::answers::Answers;
 use crate::compute::exec::Trial;
-use crate::compute::rdd::{Probe, Skipped, Strand};
+use crate::compute::rdd::{Accusation, Probe, Skipped, Strand};
 use crate::operators::calls::Occasion;
 
 /// Maximum duration of the search for one record.
@@ -29,6 +33,11 @@ pub(crate) trait Trials {
 
     /// Computes the batch. Returns the error of the program, if any, and the answers that the batch has at its end.
     fn run(&mut self, trial: Trial, occasion: Occasion, deadline: Instant) -> Result<(Option<Error>, Answers)>;
+
+    /// Returns where the last computation has failed, if that is known.
+    fn accusation(&mut self) -> Option<Accusation> {
+        None
+    }
 }
 
 pub(crate) struct Search<'t> {

@@ -26,6 +26,7 @@ use crate::operators::event_time::progress::PROGRESS;
 use crate::operators::output::trail::TRAIL;
 use crate::operators::program::Program;
 use crate::operators::shuffle::inbox::{INHERITED, Inbox};
+use crate::operators::sources::repeated::IDS;
 use crate::operators::state::{AnyOperator, is_dispensable};
 use crate::operators::tables::GROUPS;
 use crate::protocol::manifest::Manifest;
@@ -49,33 +50,19 @@ pub(crate) fn open_operators(
     for operator in operators {
         Incidents::enter(&operator.name().split('/').next().unwrap_or_default().into());
         // This may migrate stored values.
-        let opened = guard::call(Place::OpenState, || open_or_begin_again(store, &**operator));
+        let opened = guard::call(Place::OpenState, || open_operator(store, &**operator));
         opened.map_err(|error| error.context(format!("operator `{}`", operator.name())))??;
     }
     Ok(())
 }
 
-/// Answers of another type can be dropped, because their ids are state of their own.
-fn open_or_begin_again(store: &StateStore, operator: &dyn AnyOperator) -> Result<()> {
-    let name = operator.name();
-    match operator.open(store) {
-        Err(error) if error.kind() == ErrorKind::Configuration && name.ends_with(ANSWERS) => {
-            if !operator.stored_types().is_some_and(|types| types.is_expendable.load(Ordering::Relaxed)) {
-                return Err(Error::configuration(format!(
-                    "{}. For answers, call schema(..) on the asker. Or drop them, while their ids still count: .removed({name:?}) {ON_THE_BUILDER}",
-                    error.to_string().trim_end_matches('.')
-                )));
-            }
-            let is_own = |stored: &OperatorRecord| stored.name.split('/').next() == Some(name);
-            store
-                .unopened_operators()
-                .into_iter()
-                .filter(is_own)
-                .try_for_each(|old| store.remove_operator(&old.name))?;
-            operator.open(store)
+fn open_operator(store: &StateStore, operator: &dyn AnyOperator) -> Result<()> {
+    operator.open(store).map_err(|error| match operator.stored_types().and_then(|types| types.remedy.get()) {
+        Some(remedy) if error.kind() == ErrorKind::Configuration => {
+            Error::configuration(format!("{}. {remedy}", error.to_string().trim_end_matches('.')))
         }
-        opened => opened,
-    }
+        _ => error,
+    })
 }
 
 /// Returns whether the program has removed an operator, or the one for which Millpond has added it.
@@ -83,7 +70,7 @@ pub(crate) fn is_removed(name: &str, settings: &Settings) -> bool {
     let view = of_view(name).map(|(view, _)| view);
     settings.removed.iter().any(|removed| {
         view == Some(removed)
-            || matches!(name.strip_prefix(removed), Some("" | GROUPS | ".index" | ".counts" | ".ids" | ANSWERS))
+            || matches!(name.strip_prefix(removed), Some("" | GROUPS | ".index" | ".counts" | IDS | ANSWERS))
     })
 }
 

@@ -1,4 +1,4 @@
-//! One form for the values that Python calls equal, for keys.
+//! One form for the values that Python calls equal, for keys and for the digests of requests.
 
 use super::{DEPTH_LIMIT, Datum, Reader, Token, Writer};
 use crate::error::Result;
@@ -13,40 +13,58 @@ pub(crate) fn canonical(key: &Datum) -> Result<Option<Datum>> {
     if key.as_bytes().is_ascii() || !tokens.any(|token| matches!(token, Token::Float(_) | Token::Record(DATETIME))) {
         return Ok(None);
     }
-    let mut writer = Writer::default();
-    copy(&mut key.reader(), &mut writer, 0)?;
-    Ok(Some(writer.finish()))
+    copied(&mut key.reader(), Form::Key, 0).map(Some)
 }
 
-fn copy(from: &mut Reader<'_>, to: &mut Writer, depth: usize) -> Result<()> {
+impl Datum {
+    /// Returns this value with the entries of each map in the order of their keys' bytes.
+    ///
+    /// # Errors
+    /// If the bytes are not those of a value.
+    pub fn with_sorted_maps(&self) -> Result<Datum> {
+        copied(&mut self.reader(), Form::SortedMaps, 0)
+    }
+}
+
+#[derive(Clone, Copy)]
+enum Form {
+    Key,
+    SortedMaps,
+}
+
+fn copied(from: &mut Reader<'_>, form: Form, depth: usize) -> Result<Datum> {
+    let mut writer = Writer::default();
+    copy(from, &mut writer, form, depth).map(|()| writer.finish())
+}
+
+fn copy(from: &mut Reader<'_>, to: &mut Writer, form: Form, depth: usize) -> Result<()> {
     if depth > DEPTH_LIMIT {
         to.datum(&from.datum()?);
         return Ok(());
     }
     let token = from.token()?;
-    match token {
-        Token::Float(number) if number.fract() == 0.0 && (i64::MIN as f64..i64::MAX as f64).contains(&number) => {
+    match (token, form) {
+        (Token::Float(number), Form::Key)
+            if number.fract() == 0.0 && (i64::MIN as f64..i64::MAX as f64).contains(&number) =>
+        {
             to.token(Token::Int(number as i64))
         }
-        Token::Record(DATETIME) => {
+        (Token::Record(DATETIME), Form::Key) => {
             let text = from.datum()?;
             to.token(token);
             to.datum(&text.as_str().and_then(in_utc).map_or(text.clone(), |utc| utc.as_str().into()));
         }
-        // A set is sorted by the bytes of its members.
-        Token::Set(count) => {
-            let (mut members, mut alone) = (Vec::new(), Writer::default());
-            for _ in 0..count {
-                copy(from, &mut alone, depth + 1)?;
-                members.push(alone.finish());
-            }
-            members.sort_unstable_by(|one, other| one.as_bytes().cmp(other.as_bytes()));
+        // A set is sorted by the bytes of its members, and a map by those of its keys.
+        (Token::Set(_), Form::Key) | (Token::Map(_), Form::SortedMaps) => {
+            let parts = (0..token.parts()).map(|_| copied(from, form, depth + 1)).collect::<Result<Vec<_>>>()?;
+            let mut entries = Vec::from_iter(parts.chunks(if matches!(token, Token::Map(_)) { 2 } else { 1 }));
+            entries.sort_unstable_by_key(|entry| entry[0].as_bytes());
             to.token(token);
-            members.iter().for_each(|member| to.datum(member));
+            entries.into_iter().flatten().for_each(|part| to.datum(part));
         }
         _ => {
             to.token(token);
-            (0..token.parts()).try_for_each(|_| copy(from, to, depth + 1))?;
+            (0..token.parts()).try_for_each(|_| copy(from, to, form, depth + 1))?;
         }
     }
     Ok(())

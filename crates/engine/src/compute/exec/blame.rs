@@ -6,7 +6,7 @@ use millpond_connector::guard;
 use serde::Serialize;
 
 /// Maximum length of a key in an error.
-const KEY_CHARS: usize = 200;
+pub(super) const KEY_CHARS: usize = 200;
 
 thread_local! {
     static KEY: RefCell<Option<String>> = const { RefCell::new(None) };
@@ -25,7 +25,13 @@ impl<K: Serialize> Drop for Blamed<'_, K> {
 /// Notes the key for which a function has panicked or returned an error.
 #[cold]
 pub(crate) fn blame<K: Serialize>(key: &K) {
-    KEY.set(guard::caught(|| serde_json::to_string(key).ok()).unwrap_or_default());
+    KEY.set(shown(key));
+}
+
+/// Returns a key as JSON.
+#[cold]
+pub(crate) fn shown<K: Serialize>(key: &K) -> Option<String> {
+    guard::caught(|| serde_json::to_string(key).ok()).unwrap_or_default()
 }
 
 /// Calls a function of the user for a key.
@@ -39,5 +45,5 @@ pub(crate) fn for_key<K: Serialize, R>(key: &K, call: impl FnOnce() -> R) -> R {
 
 /// Returns the key whose function has failed on this thread, as JSON.
 pub(super) fn take_key() -> Option<String> {
-    KEY.take().map(|key| key.chars().take(KEY_CHARS).collect())
+    KEY.take()
 }

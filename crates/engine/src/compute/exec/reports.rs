@@ -6,6 +6,7 @@ use std::time::{Duration, Instant};
 
 use super::Watch;
 use super::waits::Waits;
+use crate::compute::rdd::Suspects;
 use millpond_connector::Inherited;
 use millpond_connector::incidents::{Counted, Incidents};
 
@@ -37,6 +38,7 @@ pub(crate) struct Reported {
     /// The operators whose keys no error shows.
     hidden: Arc<[Arc<str>]>,
     pub(crate) noted: Vec<Counted>,
+    pub(crate) suspects: Suspects,
     /// Counts the incidents of the tasks.
     incidents: Incidents,
 }
@@ -44,6 +46,8 @@ pub(crate) struct Reported {
 /// How a search computes a batch.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Trial {
+    /// The computation counts if it succeeds. If a record fails, a search follows, so its task is not tried again.
+    Hopeful,
     Whole,
     /// Operators over event time complete nothing that the watermark has passed.
     WithoutWatermark,
@@ -116,6 +120,10 @@ impl TaskReports {
     /// Notes that the next batch of a plan begins.
     pub(crate) fn drop_kept(&self) {
         self.lock().kept_bytes = 0;
+    }
+
+    pub(super) fn with_suspects(&self, note: impl FnOnce(&mut Suspects)) {
+        note(&mut self.lock().suspects);
     }
 
     pub(super) fn retried(&self) {

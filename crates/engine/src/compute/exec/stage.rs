@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-use super::reports::TaskReports;
+use super::reports::{TaskReports, Trial};
 use super::task::{Failed, Task};
 use millpond_connector::error::{Error, ErrorKind, Result};
 use millpond_connector::printable;
@@ -90,7 +90,8 @@ pub(super) fn try_task(
                 error.kind(),
                 ErrorKind::Stopped | ErrorKind::Configuration | ErrorKind::Restore | ErrorKind::Restart
             );
-        if attempt < max_attempts && !hopeless && stage.can_retry() && reports.trial().is_none() {
+        let is_searched = || reports.trial().is_some_and(|trial| trial != Trial::Hopeful || error.is_of_record());
+        if attempt < max_attempts && !hopeless && stage.can_retry() && !is_searched() {
             is_at_fault = error.kind() == ErrorKind::Program;
             tracing::warn!(error = %printable::lines(&error), attempt, "a task failed and is tried again");
             reports.retried();

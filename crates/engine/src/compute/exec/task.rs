@@ -6,8 +6,10 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, LazyLock};
 
 use super::accumulator;
+use super::blame::KEY_CHARS;
 use super::reports::{EventTime, TaskReport, TaskReports};
 use super::watch::{Watch, Whereabouts, lock};
+use crate::compute::rdd::Skipped;
 use millpond_connector::Legacy;
 use millpond_connector::error::{Error, Result};
 use millpond_connector::guard::{self, Place};
@@ -41,6 +43,8 @@ pub(crate) struct Task {
     reports: Option<Arc<TaskReports>>,
     /// Sources pass on one record at a time, so that an error can name it.
     pub(crate) trace: Option<Rc<Trace>>,
+    /// In a traced computation, the request that is passing through.
+    pub(crate) request: RefCell<Option<Arc<Skipped>>>,
 }
 
 #[derive(Default)]
@@ -64,6 +68,7 @@ impl Task {
             claimed: Cell::new(false),
             reports: None,
             trace: None,
+            request: RefCell::default(),
         }
     }
 
@@ -152,6 +157,14 @@ impl Task {
         }
     }
 
+    /// Notes the keys that a traced request brings to an operator.
+    pub(crate) fn trace_keys(&self, operator: &Arc<str>, count: usize, key: &dyn Fn(usize) -> Option<String>) {
+        let Some((request, reports)) = self.request.borrow().clone().zip(self.reports.as_ref()) else { return };
+        for key in (0..count).filter_map(key) {
+            reports.with_suspects(|suspects| suspects.reached((operator.clone(), key), request.clone()));
+        }
+    }
+
     pub(crate) fn stage(&self, effect: impl Effect + 'static) {
         self.stage_boxed(Box::new(effect));
     }
@@ -198,15 +211,20 @@ impl Task {
                 let operator = lock(&self.operator).take();
                 let is_shown = self
                     .reports
+                    .as_ref()
                     .zip(operator.as_ref())
                     .is_some_and(|(reports, operator)| reports.shows_keys && !reports.hides(operator));
-                let key = key.filter(|_| is_shown).map(|key| format!("key {key}"));
+                let shown = key.as_ref().filter(|_| is_shown).map(|key| format!("key {key:.KEY_CHARS$}"));
                 let origin = self
                     .trace
                     .and_then(|trace| trace.origin.take())
                     .filter(|origin| !error.to_string().contains(origin));
                 let error = error.context(place(&operator, self.batch, self.partition));
-                let error = key.into_iter().chain(origin).fold(error, Error::context);
+                let error = shown.into_iter().chain(origin).fold(error, Error::context);
+                if let Some(reports) = self.reports {
+                    let (request, reason) = (self.request.take(), error.to_string());
+                    reports.with_suspects(|suspects| suspects.failed(request, operator.zip(key), reason));
+                }
                 Err(Failed { error, has_left_half })
             }
         }

@@ -12,7 +12,7 @@ use serde::de::DeserializeOwned;
 use super::bucket::Bucket;
 use super::combine::{Block, CombineTable};
 use super::{Compute, Exchange, Feed, Out, Rdd, filled, in_chunks};
-use crate::compute::exec::{Task, pulsing};
+use crate::compute::exec::{Task, blame, pulsing};
 use millpond_connector::controls::seeded;
 use millpond_connector::error::{Error, Result};
 
@@ -57,6 +57,7 @@ pub(crate) fn shuffle<K: Key, V: Send + 'static>(
             if let [(key, _), ..] = chunk.as_slice() {
                 check_key(&codec, key, &mut checked)?;
             }
+            task.trace_keys(&label, chunk.len(), &|index| blame::shown(&chunk[index].0));
             let hashes = hashes.with(&codec, chunk.iter().map(|(key, _)| key)).map_err(bad_key)?;
             for ((key, value), hash) in chunk.into_iter().zip(hashes) {
                 let hash = seeded(*hash);

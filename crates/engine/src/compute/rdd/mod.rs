@@ -25,6 +25,7 @@ mod shared;
 mod sort;
 mod sources;
 mod storage;
+mod suspects;
 mod top;
 pub(crate) mod untyped;
 
@@ -53,6 +54,7 @@ pub(crate) use save::{PartWriter, read as read_saved};
 pub(crate) use screen::{Probe, Screen, Skipped, Strand};
 pub(crate) use sources::{Refused, SourceRdd};
 pub(crate) use storage::{PERSIST_MEMORY_BYTES, Storage};
+pub(crate) use suspects::{Accusation, Suspects};
 use untyped::{AnyCompute, AnyOut, Erased, Op};
 pub(crate) use untyped::{BoxChunk, Untyped, as_type, box_chunk, other_type, take, unboxed};
 

@@ -49,6 +49,8 @@ pub(crate) struct Probe {
     pub(crate) limits: BTreeMap<Strand, u64>,
     /// The parts that it is for, or none for all. The records of others pass.
     pub(crate) parts: Vec<Arc<str>>,
+    /// All records pass instead, one at a time, so that a failure can be [traced](super::suspects) to them.
+    pub(crate) traces: bool,
     /// The origins to look for. Without any, the first record that is withheld is found.
     pub(crate) origins: Vec<String>,
     /// The length of each strand, and what was found in it.
@@ -87,7 +89,8 @@ pub(super) struct Screening<'s> {
 impl Screen {
     pub(super) fn begin(&self, partition: usize) -> Screening<'_> {
         let strand = (self.part.clone(), self.time, partition);
-        let limit = self.probe.as_ref().map_or(u64::MAX, |probe| probe.limits.get(&strand).copied().unwrap_or(0));
+        let limited = self.probe.as_ref().filter(|probe| !probe.traces);
+        let limit = limited.map_or(u64::MAX, |probe| probe.limits.get(&strand).copied().unwrap_or(0));
         Screening { screen: self, strand, limit, next: 0, found: None }
     }
 }
@@ -115,6 +118,17 @@ impl Screening<'_> {
         }
         let is_here = |skipped: &&Skipped| skipped.strand == self.strand && !self.screen.has_dead_letters;
         self.screen.skipped.iter().filter(is_here).map(|skipped| skipped.record.clone()).collect()
+    }
+}
+
+impl Screening<'_> {
+    pub(super) fn traces(&self) -> bool {
+        self.screen.probe.as_ref().is_some_and(|probe| probe.traces)
+    }
+
+    /// Returns the place of the record that has just been admitted.
+    pub(super) fn last(&self, record: MalformedRecord) -> Skipped {
+        Skipped { strand: self.strand.clone(), index: self.next - 1, record, order: None }
     }
 }
 

@@ -55,7 +55,7 @@ struct Pass<'a> {
 
 impl<T> SourceOutput<T> for Output<'_, '_, '_, T> {
     fn records(&mut self, mut chunk: Vec<T>) -> Result<()> {
-        if self.pass.screening.is_some() && self.pass.task.trace.is_none() {
+        if self.pass.screening.as_ref().is_some_and(|screening| !screening.traces()) && self.pass.task.trace.is_none() {
             self.chunk.append(&mut chunk);
             if self.chunk.len() < chunk_len::<T>() {
                 return Ok(());
@@ -118,6 +118,8 @@ impl Pass<'_> {
     fn admits(&mut self, record: &dyn Fn() -> MalformedRecord) -> bool {
         let is_admitted = self.screening.as_mut().is_none_or(|screening| screening.admits(record));
         self.task.trace.iter().for_each(|trace| trace.origin.set(is_admitted.then(|| record().origin)));
+        let traced = self.screening.as_ref().filter(|screening| is_admitted && screening.traces());
+        self.task.request.replace(traced.map(|screening| Arc::new(screening.last(record()))));
         self.came_singly = true;
         is_admitted
     }
@@ -125,6 +127,7 @@ impl Pass<'_> {
     /// Returns to the source after a chunk has been passed on.
     fn resume(&self) {
         self.task.trace.iter().for_each(|trace| trace.origin.set(None));
+        self.task.request.take();
         self.task.enter(self.label);
     }
 }

@@ -3,19 +3,23 @@
 //! A handler is a reader without a cursor. The log takes that part: an answer leaves only after the
 //! result of its batch is committed.
 
+use std::any::{Any, TypeId};
 use std::collections::{HashMap, HashSet};
 use std::sync::Arc;
 
 use millpond_connector::codec::{Codec, Shaped};
+use millpond_connector::datum::Datum;
 use millpond_connector::error::{Error, ErrorKind, Result};
 use millpond_connector::guard;
+use millpond_connector::remedy::ON_THE_BUILDER;
 use millpond_connector::sink::{Encode, Json};
 use millpond_connector::time::BatchTime;
 
+use super::dropped::DroppedAnswers;
 use super::effects::{read_entries, write_entries};
 use super::replies::{Outcome, Replies};
 use super::settings::changed_type;
-use super::{AfterCommit, CallBook, Fetch, each_batch};
+use super::{AfterCommit, CallBook, Fetch, Occasion, each_batch};
 use crate::compute::answers::Kind;
 use crate::compute::rdd::{Rdd, Value};
 use crate::graph::Graph;
@@ -23,7 +27,7 @@ use crate::graph::input_rules::GraphInputRules;
 use crate::graph::run::BatchRun;
 use crate::graph::stream::DStream;
 use crate::operators::output::stand_in::StandIn;
-use crate::operators::sources::repeated::{Arrived, First, Repeated, STEP_MS, timer_ms};
+use crate::operators::sources::repeated::{Arrived, First, IDS, Repeated, STEP_MS, timer_ms};
 use crate::operators::state::Part;
 use crate::operators::state::map_with_state::State;
 use millpond_state::KeyBytes;
@@ -71,7 +75,7 @@ impl<A: Value + Sync> DStream<'_, (String, A)> {
             });
         });
         if graph.tasks().is_some() && !graph.is_under_test() {
-            return self.keep_in_first_task(&name, ids).of_answers(&replies).discard();
+            return self.keep_in_first_task(&name, ids).of_answers(source, &replies).discard();
         }
         let answers = Answers { name: name.clone(), ids: ids.clone(), outside: graph.outside(), codec: Codec::new() };
         let asked = move |run: &Arc<BatchRun>| {
@@ -90,18 +94,23 @@ impl<A: Value + Sync> DStream<'_, (String, A)> {
         let of_state = if graph.is_under_test() { format!("{source}.kept{ANSWERS}") } else { name.to_string() };
         let recalled =
             requests.map_with_clock((&of_state, "answers"), STEP_MS, move |run| of_clock.clock_ms(run), recall);
-        let recalled = recalled.of_answers(&replies);
+        let recalled = recalled.of_answers(source, &replies);
         let node = recalled.node();
-        // Each request of a batch, with its own digest.
-        let outcomes = move |run: &Arc<BatchRun>| {
+        // Each request of a batch, with its own digest. The answers are kept even if nobody wants to know them.
+        let outcomes = move |run: &Arc<BatchRun>, are_wanted: bool| {
             // Answers expire in the same batches as their ids.
             if asked(run)?.is_none() {
                 return Ok(Vec::new());
             }
-            let answers = HashMap::<_, _>::from_iter(node.rdd(run)?.collect()?);
-            let outcome =
-                |Arrived { id, digest, first, .. }| (Outcome { answer: answers.get(&id).cloned(), id, first }, digest);
-            Ok::<_, Error>(Vec::from_iter(ids.of_batch(run)?.into_iter().map(outcome)))
+            let answers = node.rdd(run)?.collect()?;
+            if !are_wanted {
+                return Ok(Vec::new());
+            }
+            let answers = HashMap::<_, _>::from_iter(answers);
+            let outcome = |Arrived { id, digest, first, .. }: Arrived<'_>| {
+                (Outcome { answer: answers.get(id).cloned(), id: id.clone(), first: first.clone() }, digest)
+            };
+            Ok::<_, Error>(Vec::from_iter(ids.of_batch(run)?.iter().map(outcome)))
         };
         if graph.is_under_test() {
             let memo = graph.next_memo();
@@ -110,18 +119,19 @@ impl<A: Value + Sync> DStream<'_, (String, A)> {
                     Ok(answer) => Ok((outcome.id, answer)),
                     Err(error) => Err((outcome.id, error.to_string())),
                 };
-                let results = run.once(memo, || Ok(Vec::from_iter(outcomes(run)?.into_iter().map(result))))?;
+                let results = run.once(memo, || Ok(Vec::from_iter(outcomes(run, true)?.into_iter().map(result))))?;
                 Ok(Rdd::of_partitions(run.env.clone(), vec![results]))
             });
             let (answers, errors) = results.split_errors();
-            answers.sink_records(&name, StandIn, |answer, _, out| Json.encode(answer, out));
-            return errors.sink_records(&format!("{source}.errors"), StandIn, |error, _, out| Json.encode(error, out));
+            let (of_errors, is_python) = (format!("{source}.errors"), TypeId::of::<A>() == TypeId::of::<Datum>());
+            show_to_test(answers, &name, is_python.then_some(|answer| (answer as &dyn Any).downcast_ref().cloned()));
+            return show_to_test(errors, &of_errors, is_python.then_some(|error| Some(error.as_str().into())));
         }
         graph.add_output(each_batch(&name, move |run| {
-            let (outcomes, occasion) = (outcomes(run)?, outside.occasion());
-            if occasion.is_news && !is_shared && !outcomes.is_empty() {
-                let outcomes = outcomes.into_iter().map(|(outcome, _)| outcome).collect();
-                replies.lock().uncommitted.push((occasion.batch, outcomes));
+            let Occasion { is_news, batch, .. } = *outside.occasion();
+            let outcomes = outcomes(run, is_news && !is_shared)?;
+            if !outcomes.is_empty() {
+                replies.lock().uncommitted.push((batch, outcomes.into_iter().map(|(outcome, _)| outcome).collect()));
             }
             Ok(())
         }));
@@ -130,8 +140,15 @@ impl<A: Value + Sync> DStream<'_, (String, A)> {
 
 impl<U: Send + 'static> DStream<'_, U> {
     /// Hides the rows of the preceding operator, and applies the migrations of the program to the answers in them.
-    fn of_answers<A: Value>(self, replies: &Replies<A>) -> Self {
-        if let Some(types) = self.operator().and_then(|operator| operator.stored_types()) {
+    fn of_answers<A: Value>(self, source: &str, replies: &Replies<A>) -> Self {
+        if let Some(operator) = self.operator()
+            && let Some(types) = operator.stored_types()
+        {
+            let name = format!("{source}{ANSWERS}");
+            types.remedy.get_or_init(|| {
+                format!("For answers, call schema(..) on the asker. Or drop them, while their ids still count: .removed({name:?}) {ON_THE_BUILDER}")
+            });
+            DroppedAnswers::add(&self.graph, name, operator.name(), Codec::<A>::new().shape().text());
             types.set_parts(vec![Part::at::<A>(&["1", "?"])]);
             replies.lock().steps.iter().for_each(|step| types.add(step()));
         }
@@ -146,8 +163,8 @@ impl<'g, A: Value + Sync> DStream<'g, (String, A)> {
         let gathered = self.gather(&format!("{name}.replies"));
         let (node, of_clock) = (gathered.node(), ids.clone());
         let both = DStream::new(gathered.graph.clone(), gathered.label.clone(), gathered.as_upstream(), move |run| {
-            let requests =
-                ids.of_batch(run)?.into_iter().filter(|of| of.is_new).map(|of| (of.id, (of.first.until_ms, None)));
+            let ids = ids.of_batch(run)?;
+            let requests = ids.iter().filter(|of| of.is_new).map(|of| (of.id.clone(), (of.first.until_ms, None)));
             let answers = node.rdd(run)?.collect()?.into_iter().map(|(id, answer)| (id, (0, Some(answer))));
             Ok(Rdd::of_partitions(run.env.clone(), vec![answers.chain(requests).collect()]))
         });
@@ -180,7 +197,7 @@ impl<A: Value> AfterCommit for Fetched<A> {
     fn reset(&self) {}
 
     fn join(&self, fetch: &Fetch) {
-        let (fetch, names) = (fetch.clone(), [ANSWERS, ".ids"].map(|ending| format!("{}{ending}", self.1)));
+        let (fetch, names) = (fetch.clone(), [ANSWERS, IDS].map(|ending| format!("{}{ending}", self.1)));
         self.0.lock().remote = Some(Arc::new(move |id, digest, timeout| {
             let found = fetch(&[&names[0], &names[1]], KeyBytes::encode(id)?.as_bytes(), timeout)?;
             let row = |number: usize| found[number].as_ref().map(|(shape, row)| Shaped::new(shape, row));
@@ -231,7 +248,7 @@ impl<A: Value> Answers<A> {
         let (ids, count) = (self.ids.of_batch(run)?, records.len());
         let mut first = HashMap::<_, _>::from_iter(records.into_iter().rev());
         let new = || ids.iter().filter(|of| of.is_new);
-        let given = Vec::from_iter(new().filter_map(|of| first.remove_entry(&of.id)));
+        let given = Vec::from_iter(new().filter_map(|of| first.remove_entry(of.id)));
         if given.len() < count && !run.env.legacy().is_committed {
             return Err(stray_answer(&self.name));
         }
@@ -240,11 +257,11 @@ impl<A: Value> Answers<A> {
         } else {
             given
         });
-        let asked = |Arrived { id, is_new, first, .. }| {
-            let kept = is_new.then(|| (first.until_ms, given.remove(&id)));
-            (id, kept)
+        let asked = |Arrived { id, is_new, first, .. }: Arrived<'_>| {
+            let kept = is_new.then(|| (first.until_ms, given.remove(id)));
+            (id.clone(), kept)
         };
-        Ok(ids.into_iter().map(asked).collect())
+        Ok(ids.iter().map(asked).collect())
     }
 
     /// Returns the answers of a batch. A replay keeps those that were logged with its plan, even if it differs.
@@ -280,6 +297,20 @@ impl<A: Value> Answers<A> {
         let entries = answers.iter().zip(ends.windows(2)).map(|((id, _), at)| (&[][..], &**id, &bytes[at[0]..at[1]]));
         Ok(write_entries(self.codec.shape().text(), &Vec::from_iter(entries)))
     }
+}
+
+/// Ends a stream of ids, with answers or errors, in a sink that a test replaces.
+/// Python's kit reads datums, because JSON would lose their classes.
+fn show_to_test<T: Value>(stream: DStream<'_, (String, T)>, name: &str, as_datum: Option<fn(&T) -> Option<Datum>>) {
+    let Some(as_datum) = as_datum else {
+        return stream.sink_records(name, StandIn, |pair, _, out| Json.encode(pair, out));
+    };
+    let bytes =
+        move |(id, value): (String, T)| Some(Datum::pair(&id.as_str().into(), &as_datum(&value)?).as_bytes().to_vec());
+    stream.filter_map(bytes).sink_records(name, StandIn, |bytes, _, out| {
+        out.push(None, Some(bytes));
+        Ok::<_, Error>(())
+    });
 }
 
 /// Fails only the record that has caused the answer, so that dead letters and `skip` apply.

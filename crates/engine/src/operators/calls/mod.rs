@@ -5,10 +5,12 @@
 //! - `due`: timers, timeouts and other calls that are skipped like records
 //! - `feed`: committed results for the service
 //! - `answer`, `replies`: the result for each request, and those who wait for it
+//! - `dropped`: answers that the program has removed
 //! - `failures`: functions that can fail, and the records that are skipped
 
 mod answer;
 pub(crate) mod caller;
+pub(crate) mod dropped;
 mod due;
 mod effects;
 mod failures;

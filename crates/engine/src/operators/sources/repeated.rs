@@ -23,6 +23,8 @@ use millpond_connector::error::{Error, ErrorKind, Result};
 use millpond_connector::source::{RecordId, RequestDigest, SourceOutput, SourcePartition};
 use millpond_connector::time::BatchTime;
 
+/// Follows the name of a source in that of its ids.
+pub(crate) const IDS: &str = ".ids";
 /// The ids that expire within such a period are deleted together.
 pub(crate) const STEP_MS: u64 = 10_000;
 /// Keeps sums of times from overflowing.
@@ -54,12 +56,28 @@ type Arrivals = Arc<Vec<(String, Arrival)>>;
 type Earlier = Arc<Vec<Vec<Option<First>>>>;
 
 /// An id in a batch.
-pub(crate) struct Arrived {
-    pub(crate) id: String,
+pub(crate) struct Arrived<'b> {
+    pub(crate) id: &'b String,
     pub(crate) is_new: bool,
     /// That of this record, which may be a repetition.
     pub(crate) digest: Option<RequestDigest>,
-    pub(crate) first: First,
+    pub(crate) first: &'b First,
+}
+
+/// The ids of a batch.
+pub(crate) struct BatchIds(Arrivals, Earlier);
+
+impl BatchIds {
+    pub(crate) fn iter(&self) -> impl Iterator<Item = Arrived<'_>> {
+        self.0.iter().map(|(id, own)| {
+            let earlier = self.1[own.partition][own.index].as_ref();
+            Arrived { id, is_new: earlier.is_none(), digest: own.first.digest, first: earlier.unwrap_or(&own.first) }
+        })
+    }
+
+    pub(crate) fn is_empty(&self) -> bool {
+        self.0.is_empty()
+    }
 }
 
 /// Finds the repetitions in the batches of one source.
@@ -86,9 +104,9 @@ impl Repeated {
         let ids = DStream::new(graph.clone(), source.clone(), Upstream::source(source.clone()), move |run| {
             Ok(Rdd::of_partitions(run.env.clone(), vec![arrivals(run)?.to_vec()]))
         });
-        graph.with_program(|parts| parts.state.companions.push((source.to_string(), ".ids".into())));
+        graph.with_program(|parts| parts.state.companions.push((source.to_string(), IDS.into())));
         let repetitions = ids.in_scope(scope).map_with_clock(
-            (&format!("{source}.ids"), &format!("retention {retention_ms} ms")),
+            (&format!("{source}{IDS}"), &format!("retention {retention_ms} ms")),
             STEP_MS,
             move |run| Ok(clock_ms(run, &arrivals(run)?)),
             |batch, _, arrival, first| repetition(batch, arrival, first),
@@ -126,14 +144,8 @@ impl Repeated {
     }
 
     /// Returns the ids of a batch whose source has been read.
-    pub(crate) fn of_batch(&self, run: &BatchRun) -> Result<Vec<Arrived>> {
-        let earlier: Earlier = run.once(self.earlier_memo, || Ok(Earlier::default()))?;
-        let arrived = |(id, own): &(String, Arrival)| {
-            let earlier = earlier[own.partition][own.index].as_ref();
-            let first = earlier.unwrap_or(&own.first).clone();
-            Arrived { id: id.clone(), is_new: earlier.is_none(), digest: own.first.digest, first }
-        };
-        Ok(self.arrivals(run)?.iter().map(arrived).collect())
+    pub(crate) fn of_batch(&self, run: &BatchRun) -> Result<BatchIds> {
+        Ok(BatchIds(self.arrivals(run)?, run.once(self.earlier_memo, || Ok(Earlier::default()))?))
     }
 
     /// Returns the time up to which ids expire in that batch.
@@ -257,4 +269,18 @@ fn arrivals(partition: usize, ids: Vec<RecordId>) -> Vec<(String, Arrival)> {
         (id, Arrival { partition, index, received_ms, first: First { digest, ..First::default() } })
     };
     ids.into_iter().enumerate().map(arrival).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use millpond_connector::codec::Shape;
+
+    use crate::operators::state::{Row, Timed, TimerRow};
+
+    #[test]
+    fn the_codec_recognizes_the_rows_of_operators_by_their_module_and_no_others() {
+        let shapes = [Shape::of::<Row>(), Shape::of::<TimerRow>(), Shape::of::<Timed<u64>>()];
+        assert_eq!(shapes.map(Shape::is_simple), [true; 3]);
+        assert!(!Shape::of::<crate::protocol::admin::Order>().is_simple());
+    }
 }

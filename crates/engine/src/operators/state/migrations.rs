@@ -1,8 +1,7 @@
 //! The migrations of an operator, and the way through them from a stored version to the current one.
 
 use std::any::{Any, TypeId, type_name};
-use std::sync::atomic::AtomicBool;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
 
 use millpond_connector::codec::{self, Codec, Conversion, Document, Shape, Structure};
 use millpond_connector::error::{Error, Result};
@@ -115,8 +114,8 @@ pub(crate) struct Types {
     dropped: Arc<Mutex<Vec<Vec<u8>>>>,
     /// Another table of the operator has all its types. This one takes each new version, and those migrations that fit.
     pub(super) follows: bool,
-    /// The program has asked to drop stored rows of another type.
-    pub(crate) is_expendable: AtomicBool,
+    /// What to do about stored rows of another type, if the program cannot call `schema` on the operator.
+    pub(crate) remedy: OnceLock<String>,
 }
 
 type Chain = Vec<Arc<Step>>;
@@ -136,7 +135,7 @@ impl Types {
             rescue: Arc::default(),
             dropped: Arc::default(),
             follows: false,
-            is_expendable: false.into(),
+            remedy: OnceLock::new(),
         }
     }
 
@@ -149,7 +148,7 @@ impl Types {
             rescue: self.rescue.clone(),
             dropped: self.dropped.clone(),
             follows: false,
-            is_expendable: false.into(),
+            remedy: OnceLock::new(),
         }
     }
 

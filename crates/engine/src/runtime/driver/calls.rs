@@ -179,7 +179,12 @@ impl Driver {
             let new = Answers(answers.0[self.journal.plans.answers(batch).0.len()..].to_vec());
             self.journal.plans.set_answers(batch, answers);
             for Skipped { strand: (source, ..), record, order, .. } in Skipped::all_in(&new)? {
-                tracing::warn!(source, origin = record.origin, %batch, order, "a record is skipped");
+                if order.is_none() && self.calls.requests.iter().any(|requests| **requests == *source) {
+                    let error = millpond_connector::printable::lines(&record.reason);
+                    tracing::warn!(source, %batch, %error, "a request has failed, and its caller is told");
+                } else {
+                    tracing::warn!(source, origin = record.origin, %batch, order, "a record is skipped");
+                }
                 self.reporting.observer.metrics().skipped(source.split('/').next().unwrap_or_default());
             }
         }

@@ -141,7 +141,7 @@ impl Driver {
     /// Returns when a waiting request gets its batch: as soon as the clock has passed the last one.
     pub(super) fn request_due(&self) -> Option<Instant> {
         let is_next = self.inputs.have_waiting_request() && self.machine.has_room() && !self.machine.is_held;
-        self.clock.due(Some(self.machine.planned.as_ms() + 1)).filter(|_| is_next && !self.plan_waits())
+        (is_next && !self.plan_waits()).then(|| self.clock.due(Some(self.machine.planned.as_ms() + 1)))?
     }
 
     /// Keeps a stop from running ahead of the clock with the batches that only the engine's limits make necessary.

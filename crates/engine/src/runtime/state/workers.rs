@@ -125,7 +125,7 @@ pub(crate) enum Computed {
 pub(super) struct Attempt {
     /// An error comes with the number of times that its task was tried.
     pub(super) outcome: Result<(), (u32, Error)>,
-    reported: Reported,
+    pub(super) reported: Reported,
 }
 
 /// The parts of the graph and the settings that the compute thread needs.
@@ -255,13 +255,13 @@ impl BatchRunner {
         // Each batch of the range reads the previous one's changes, so they must stay in memory. The range was
         // planned because they fitted, but the memory limit may have been lowered since.
         store.hold_changes(self.is_several(*times));
-        let attempt = || {
+        let attempt = |trial| {
             log_changes();
             self.attempt(&job, targets.clone(), listener_clock, trial)
         };
         let Attempt { outcome, mut reported } = match swept {
             Err(error) => Attempt { outcome: Err((1, error)), reported: Reported::default() },
-            Ok(()) if job.requests.is_empty() => attempt(),
+            Ok(()) if job.requests.is_empty() => attempt(trial),
             Ok(()) => self.without_failing_requests(&job, &attempt),
         };
         store.end_changes();

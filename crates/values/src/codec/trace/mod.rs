@@ -67,6 +67,11 @@ pub struct Shape {
 }
 
 impl Shape {
+    /// Returns whether the type is made of standard types and of Millpond's own rows. Its values are then encoded without any check.
+    pub fn is_simple(&self) -> bool {
+        self.is_simple
+    }
+
     /// The version of the tracer that writes the texts.
     pub const TRACER: u32 = 3;
 

@@ -4,7 +4,8 @@ pub(in crate::codec) use crate::walk::names::{inside, is_decimal, is_unordered, 
 
 /// The beginnings of the names of visitors whose types are always written as they are read.
 const STANDARD: &[&str] = &["serde::", "serde_core::", "uuid::", "chrono::", "millpond_values::datum::"];
-/// The same for the rows of operators and views. These may also convert what they have read.
+/// The same for the rows of operators and views. These may also convert what they have read. A wrong path would only cost time,
+/// so tests check that the engine's rows are recognized, and that each path is a folder.
 const OURS: &[&str] = &["millpond_engine::operators::", "millpond_sql::views::"];
 
 /// Whether a type is the wrapper that serde puts around a field with `serialize_with`.
