@@ -122,7 +122,7 @@ groups:
           description: "The console of any process names them, with the reason."
       - alert: MillpondOldUpload
         expr: |
-          time() - millpond_uploaded_checkpoint_timestamp_seconds > 600 + 2 * millpond_checkpoint_interval_seconds
+          time() - millpond_uploaded_checkpoint_timestamp_seconds > 600 + 10 * millpond_checkpoint_interval_seconds
             and on (instance) millpond_cluster_members
         for: 10m
         labels: { severity: ticket }

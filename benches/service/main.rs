@@ -1,6 +1,7 @@
 //! What a service pays outside of full load: requests, silence, a start and a backlog. `make bench ONLY=service` runs it.
 
 mod backlog;
+mod cluster;
 mod requests;
 
 use std::path::Path;
@@ -30,6 +31,8 @@ enum Workload {
         #[arg(long, default_value_t = usize::MAX)]
         bad_every: usize,
     },
+    /// The same requests from one client to a cluster of so many tasks, and then its idle CPU time, with each of the intervals.
+    Cluster { tasks: u32, batch_ms: Vec<u64> },
     /// A pipeline without input, after its first checkpoint.
     Idle {
         batch_ms: u64,
@@ -50,10 +53,13 @@ struct Card {
 }
 
 fn main() -> Result<(), Failure> {
+    let filter = tracing_subscriber::EnvFilter::try_from_default_env().unwrap_or_else(|_| "off".into());
+    tracing_subscriber::fmt().with_env_filter(filter).with_writer(std::io::stderr).init();
     match Workload::parse() {
         Workload::Requests { clients, bad_every } => {
             clients.into_iter().try_for_each(|clients| requests::run(clients, bad_every))
         }
+        Workload::Cluster { tasks, batch_ms } => cluster::run(tasks, &batch_ms),
         Workload::Idle { batch_ms, seconds, postgres } => idle(batch_ms, seconds, postgres),
         Workload::Start { keys } => keys.into_iter().try_for_each(|keys| {
             start(keys, |number| format!("key-{number}"))?;

@@ -3,27 +3,35 @@
 use std::time::Instant;
 
 use millpond::prelude::*;
-use millpond::source::requests;
+use millpond::source::{Asker, requests};
 use serde_json::json;
 
 use crate::{Failure, LIMIT, builder, place};
 
 const TIME: Duration = Duration::from_secs(4);
 
+/// An account, and the cents to add to its balance.
+type Payment = (u64, u64);
+
+/// Answers each payment with the new balance. One without cents fails.
+pub(crate) fn bank(payments: DStream<'_, (String, Payment)>, asker: &Asker<Payment, u64>) {
+    let payments = payments.map(|(id, (account, cents))| (account, (id, cents))).shuffle("by-account");
+    let balances = payments.try_map_with_state("balances", |_, _, payment, balance: &mut State<'_, u64>| {
+        let (id, cents) = payment.ok_or("no payment")?;
+        if cents == 0 {
+            return Err("nothing to pay".into());
+        }
+        balance.update(balance.get().unwrap_or(&0) + cents);
+        Ok(balance.get().map(|balance| (id, *balance)))
+    });
+    balances.answer("payments", asker);
+}
+
 /// Each client sends a request that fails after `bad_every` good ones.
 pub(crate) fn run(clients: u64, bad_every: usize) -> Result<(), Failure> {
     let (place, (asker, source)) = (place()?, requests::<(u64, u64), u64>(minutes(60)));
     let context = builder(place.path(), 1000).open(|graph| {
-        let payments = graph.source("payments", source).map(|(id, (account, cents))| (account, (id, cents)));
-        let balances = payments.try_map_with_state("balances", |_, _, payment, balance: &mut State<'_, u64>| {
-            let (id, cents) = payment.ok_or("no payment")?;
-            if cents == 0 {
-                return Err("nothing to pay".into());
-            }
-            balance.update(balance.get().unwrap_or(&0) + cents);
-            Ok(balance.get().map(|balance| (id, *balance)))
-        });
-        balances.answer("payments", &asker);
+        bank(graph.source("payments", source), &asker);
         Ok(())
     })?;
     let (running, began) = (context.start()?, Instant::now());

@@ -109,10 +109,28 @@ def test_records_in_a_shuffle_are_finished_by_the_version_that_has_sent_them(sit
         assert sorted(site.results(running, 16)) == [[key, 100] for key in sorted(2 * KEYS)]
 
 
+def test_a_drain_works_behind_an_operator_with_results_in_every_batch(site):
+    def version(steps, **options):
+        app = site.app(2, **options)
+        ones = app.source("in", site.source()).map(lambda key: (key, 1)).shuffle("by-key")
+        site.write(steps(ones.update_state_by_key("counts", lambda new, count: (count or 0) + sum(new))).gather("all"))
+        return app.start()
+
+    produce(site.brokers, site.input, KEYS)
+    with version(lambda counts: counts) as running:
+        site.until(running, lambda counts: len(dict(counts)) == 8)
+    for_a_while = len(site.read()) + 80
+    with version(lambda counts: counts, draining=True) as running:
+        site.until(running, lambda counts: len(counts) > for_a_while and len(dict(counts[-16:])) == 8)
+    produce(site.brokers, site.input, KEYS)
+    with version(lambda counts: counts.filter(lambda pair: pair[0] == "a")) as running:
+        assert [pair for pair in site.until(running, lambda counts: ["a", 2] in counts) if pair[1] == 2][0] == ["a", 2]
+
+
 @pytest.mark.parametrize("tasks", [1, 2])
 def test_going_back_to_a_savepoint_repeats_the_output_since_then(site, tasks):
-    def back_to(name):
-        app = counting(site, site.app(tasks, suffix="-back"))
+    def back_to(name, suffix="-back"):
+        app = counting(site, site.app(tasks, suffix=suffix))
         app.rescale_from(site.name, site.cluster(tasks), repeat_output_since=name)
         return app
 
@@ -131,6 +149,10 @@ def test_going_back_to_a_savepoint_repeats_the_output_since_then(site, tasks):
         running.await_ready()
     with back_to("good").start() as running:
         assert sorted(site.results(running, 24)) == [[key, count] for key in KEYS for count in (1, 2, 2)]
+    with back_to("good", "-again").start() as running:
+        assert sorted(site.results(running, 32)) == [[key, count] for key in KEYS for count in (1, 2, 2, 2)]
+    with pytest.raises(mp.ConfigurationError, match="-again` has continued"), back_to("good").start() as running:
+        running.await_termination(60)
 
 
 @pytest.mark.parametrize("neighbour", ["directory", 1])

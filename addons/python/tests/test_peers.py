@@ -92,6 +92,25 @@ def test_any_process_gets_the_one_answer_to_a_request(site):
             askers[1].ask_blocking(0, id="filtered")
 
 
+def test_a_request_that_fails_behind_a_shuffle_fails_alone(site):
+    def build(app):
+        requests = mp.Requests(id_retention=3600, through=site.through())
+        by_card = app.source("in", requests).map(lambda pair: (pair[1][0], (pair[0], pair[1][1])))
+        by_card.shuffle("by-card").map_with_state("totals", add).answer(requests)
+        return requests
+
+    async def ask(asker, amount):
+        asked = (asker.ask((card, amount), id=f"{amount!r} for {card}") for card in range(8))
+        return await asyncio.gather(*asked, return_exceptions=True)
+
+    with two_processes(site, build) as (both, askers):
+        assert asyncio.run(ask(askers[0], 1)) == [1] * 8
+        for error in itertools.chain.from_iterable(asyncio.run(ask(asker, "a text")) for asker in askers):
+            assert isinstance(error, mp.TaskFailed) and "TypeError" in str(error)
+        assert asyncio.run(ask(askers[1], 2)) == [3] * 8
+        assert [running.progress().recoveries for running in both] == [0, 0]
+
+
 def test_the_keys_of_one_task_are_read_from_one_batch(site):
     def transfer():
         for _ in range(8):

@@ -16,22 +16,22 @@ use tempfile::TempDir;
 use super::event_time::{Click, Clicks};
 use crate::support::{LIMIT, until};
 
-const KEYS: u64 = 40;
+pub(super) const KEYS: u64 = 40;
 const PARTITIONS: u64 = 8;
 const HOUR: u64 = 3_600_000;
 
-type Pairs<'g> = DStream<'g, Click>;
-type Program = fn(Pairs<'_>) -> Pairs<'_>;
-type Calls<'a> = &'a dyn Fn(Builder<InCluster>) -> Builder<InCluster>;
+pub(super) type Pairs<'g> = DStream<'g, Click>;
+pub(super) type Program = fn(Pairs<'_>) -> Pairs<'_>;
+pub(super) type Calls<'a> = &'a dyn Fn(Builder<InCluster>) -> Builder<InCluster>;
 
-const NO_CALLS: Calls<'_> = &|builder| builder;
+pub(super) const NO_CALLS: Calls<'_> = &|builder| builder;
 
 fn counted<'g>(pairs: Pairs<'g>, name: &str) -> Pairs<'g> {
     pairs.fold_state(name, 0, |count, _| count + 1)
 }
 
 /// A process on a machine of its own. Dropping it is like a kill.
-struct Process {
+pub(super) struct Process {
     running: Running,
     _disk: TempDir,
 }
@@ -50,7 +50,7 @@ impl Drop for Process {
     }
 }
 
-struct Application {
+pub(super) struct Application {
     id: String,
     storage: ClusterStorage,
     clicks: Clicks,
@@ -58,7 +58,7 @@ struct Application {
 }
 
 impl Application {
-    fn new(count: u32) -> Self {
+    pub(super) fn new(count: u32) -> Self {
         let storage = ClusterStorage { count, ..ClusterStorage::new(MemoryTasks::new(), MemoryFiles::new()) };
         let clicks = Clicks::of((0..PARTITIONS).map(|number| format!("clicks-{number}")));
         Application { id: format!("clicks-in-{count}"), storage, clicks, out: Collection::new() }
@@ -77,7 +77,7 @@ impl Application {
         (app, second)
     }
 
-    fn stopped(program: Program) -> Self {
+    pub(super) fn stopped(program: Program) -> Self {
         let (app, second) = Application::half_stopped(program);
         second.stop_gracefully().unwrap();
         app
@@ -100,18 +100,18 @@ impl Application {
         process.await_tasks(tasks.len(), LIMIT).map(|()| process)
     }
 
-    fn start(&self, tasks: Range<u32>, program: Program, calls: Calls<'_>) -> Process {
+    pub(super) fn start(&self, tasks: Range<u32>, program: Program, calls: Calls<'_>) -> Process {
         self.try_start(tasks, program, calls).unwrap()
     }
 
     #[track_caller]
-    fn assert_refuses(&self, program: Program, calls: Calls<'_>, words: &str) {
+    pub(super) fn assert_refuses(&self, program: Program, calls: Calls<'_>, words: &str) {
         let error = self.try_start(1..2, program, calls).err().expect("it is refused").to_string();
         assert!(error.contains(words), "{error}");
     }
 
     /// Adds a click of every key. Each key has its partition.
-    fn write(&self, time_ms: u64) {
+    pub(super) fn write(&self, time_ms: u64) {
         (0..KEYS).for_each(|key| self.clicks.add(&format!("clicks-{}", key % PARTITIONS), (key, time_ms)));
     }
 
@@ -120,7 +120,7 @@ impl Application {
         records.map(|record| serde_json::from_slice(&record.value.unwrap()).unwrap()).collect()
     }
 
-    fn output(&self, sink: &str) -> Vec<Click> {
+    pub(super) fn output(&self, sink: &str) -> Vec<Click> {
         (0..self.storage.count).flat_map(|task| self.output_of(sink, task)).collect()
     }
 
@@ -130,7 +130,7 @@ impl Application {
     }
 
     /// Runs all tasks, until one more click has brought each key to `count`.
-    fn counts_to(&self, count: u64, program: Program, calls: Calls<'_>) -> Process {
+    pub(super) fn counts_to(&self, count: u64, program: Program, calls: Calls<'_>) -> Process {
         let process = self.start(0..self.storage.count, program, calls);
         self.write(count);
         self.await_counts(count);

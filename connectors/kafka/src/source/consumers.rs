@@ -119,6 +119,12 @@ impl Consumers {
         cached_high_watermark(&self.open[*self.numbers.get(key)?].0, &key.0, key.1)
     }
 
+    /// Returns the offset after all that [`fetch`](Self::fetch) has returned or passed over in a partition, without a request.
+    pub(super) fn position(&self, key: &Key) -> Option<i64> {
+        let all = self.open[*self.numbers.get(key)?].0.position().ok()?;
+        if let Offset::Offset(next) = all.find_partition(&key.0, key.1)?.offset() { Some(next) } else { None }
+    }
+
     /// Serves the events of all consumers, and returns the errors that they have reported.
     pub(super) fn serve(&self) -> Vec<(Code, String)> {
         self.open.iter().for_each(|(consumer, _)| serve(consumer));

@@ -116,6 +116,7 @@ impl<D: Decode> Source for KafkaSource<D> {
         Backlog {
             has_pending: self.running.as_ref().is_some_and(Running::has_logged_records),
             can_hurry: self.options.limits.are_open(),
+            is_ready: self.running.as_ref().is_some_and(|running| running.shared.queues().has_pending()),
             is_behind: self
                 .running
                 .as_ref()

@@ -286,8 +286,26 @@ impl Fetcher {
             let Some(key) = self.key(&topic, partition) else { continue };
             self.event(&key, code, offset, &text)?;
         }
+        if self.task.options.is_shuffle && self.damaged.is_empty() {
+            self.pass_markers();
+        }
         self.task.shared.announce();
         self.pause_and_resume()
+    }
+
+    /// Moves on past the markers of transactions. The client does not return them, and reports the end behind one only when a further
+    /// fetch has waited in vain for `fetch.wait.max.ms`.
+    fn pass_markers(&self) {
+        for (key, _) in self.partitions.iter().filter(|(_, watched)| watched.assigned) {
+            let Some(next) = self.consumers.position(key) else { continue };
+            let mut queues = self.task.shared.queues();
+            queues
+                .partitions
+                .get_mut(key)
+                .filter(|queue| queue.fetched < next)
+                .into_iter()
+                .for_each(|queue| queue.jump(next));
+        }
     }
 
     /// Returns the key of a partition; `None` if it is no longer assigned.

@@ -77,6 +77,8 @@ pub(crate) struct Options {
     pub(crate) task: Option<Task>,
     /// Also with a single task.
     pub(crate) is_in_cluster: bool,
+    /// It reads one partition of a shuffle. Requests wait until it has reached the end.
+    pub(crate) is_shuffle: bool,
     pub(crate) is_co_partitioned: bool,
     /// Watermarks follow the partitions.
     pub(crate) surveys: bool,
@@ -100,6 +102,7 @@ impl Options {
             consumers: None,
             task: None,
             is_in_cluster: false,
+            is_shuffle: false,
             is_co_partitioned: false,
             surveys: false,
         }

@@ -10,7 +10,7 @@ use millpond_connector::source::partitioned::survey::{Survey, Surveyor};
 use rdkafka::Offset;
 
 use super::discovery::{Discovery, offsets};
-use super::options::Options;
+use super::options::{Options, Subscription};
 use super::queues::Key;
 use super::topics::keys;
 use crate::client::{Consumer, Reports};
@@ -43,8 +43,16 @@ fn connect(options: &Options, name: &str, application: &str) -> Result<impl Fn()
     let discovery = Discovery::new(options)?;
     let reports = Reports::new(format!("survey of source `{name}`"));
     let consumer: Consumer = create(&options.client(application, 0, LIMIT), reports)?;
+    // Each request waits for several surveys of a shuffle, whose partition is known.
+    let fixed: Option<Vec<Key>> = match &options.subscription {
+        Subscription::Assigned(all) if options.is_shuffle => {
+            Some(all.iter().map(|(topic, partition)| (topic.as_str().into(), *partition)).collect())
+        }
+        _ => None,
+    };
     Ok(move || {
-        let keys: Vec<Key> = keys(&discovery.topics(&consumer, LIMIT)?).collect();
+        let found = || discovery.topics(&consumer, LIMIT).map(|topics| keys(&topics).collect());
+        let keys: Vec<Key> = fixed.clone().map_or_else(found, Ok)?;
         let ends = offsets(&consumer, &keys, Offset::End, LIMIT)?;
         Ok(keys.into_iter().zip(ends).collect())
     })

@@ -64,8 +64,18 @@ impl KafkaTaskLog {
         })
     }
 
-    /// Connects to the task's partition of one of the application's topics.
+    /// Connects to the task's partition of one of the application's topics, which is created if it is missing.
     fn connect(&self, purpose: &'static Purpose, topic: String) -> Result<OwnTopic> {
+        let topic = self.reach(purpose, topic)?;
+        if purpose.name == TASK_TOPIC.name && self.task.number == 0 {
+            topic.check_ids(&self.task.application, self.task.count)?;
+        }
+        topic.create(self.replicas(&topic))?;
+        Ok(topic)
+    }
+
+    /// Like [`connect`](Self::connect), but neither creates nor checks the topic.
+    pub(super) fn reach(&self, purpose: &'static Purpose, topic: String) -> Result<OwnTopic> {
         self.options.settings.check_sink()?;
         if self.options.brokers.trim().is_empty() {
             let what = "a cluster needs the address of a Kafka broker: `host:port`";
@@ -75,13 +85,7 @@ impl KafkaTaskLog {
         let Options { brokers, settings, broker_timeout, .. } = &self.options;
         let (settings, group) = (settings.for_application(&id), self.options.offsets_group(&id));
         let place_of = place(topic, &self.task)?;
-        let (topic, _) =
-            OwnTopic::connect(purpose, &self.clients, brokers, place_of, &group, &settings, *broker_timeout)?;
-        if purpose.name == TASK_TOPIC.name && self.task.number == 0 {
-            topic.check_ids(&self.task.application, self.task.count)?;
-        }
-        topic.create(self.replicas(&topic))?;
-        Ok(topic)
+        Ok(OwnTopic::connect(purpose, &self.clients, brokers, place_of, &group, &settings, *broker_timeout)?.0)
     }
 
     /// Returns the largest replica count of the output topics. The sinks report those that cannot be described.
@@ -146,7 +150,7 @@ impl TaskLog for KafkaTaskLog {
             Ok::<_, Infallible>(Shuffled { key: bytes(record.key()), value: bytes(record.value()) })
         };
         let mut source = KafkaSource::assign(&self.options.brokers, [(&topic, self.task.number as i32)]).decode(decode);
-        source.options.is_in_cluster = true;
+        (source.options.is_in_cluster, source.options.is_shuffle) = (true, true);
         source.options.settings = self.options.settings.common();
         source.options.broker_timeout = self.options.broker_timeout;
         Shuffle { sink: self.sink_to(topic, Placement::ByShard { tasks: self.task.count }), source: Box::new(source) }

@@ -22,7 +22,7 @@ use self::log::KafkaTaskLog;
 use self::member::Member;
 use self::tail::Tails;
 use crate::native::Right;
-use crate::purpose::MEMBER_TOPIC;
+use crate::purpose::{MEMBER_TOPIC, TASK_TOPIC};
 use crate::registry::Registry;
 use crate::sink::client::{Cluster, Place};
 use crate::sink::{KafkaSink, Librdkafka, Options};
@@ -83,6 +83,12 @@ impl Tasks for KafkaTasks {
             // Nothing waits for a heartbeat's acknowledgement.
             topic.require(Right::Write, &members.topic)
         })
+    }
+
+    fn count(&self, application: &str) -> Result<Option<u32>> {
+        let log = KafkaTaskLog::new(&self.options, &self.clients, &self.tails, Task::only(application));
+        let topic = log.reach(&TASK_TOPIC, task_topic(application))?;
+        Ok(topic.describe(topic.topic())?.map(|found| found.partitions.len() as u32))
     }
 
     fn members(&self, application: &str) -> Result<Arc<dyn MemberLog>> {

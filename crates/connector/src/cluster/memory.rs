@@ -294,6 +294,10 @@ impl Sink for MemorySink {
         SinkCapabilities { takes_several_batches: true, ..SinkCapabilities::default() }
     }
 
+    fn idle_until(&self) -> Option<BatchTime> {
+        Some(BatchTime::NEVER)
+    }
+
     fn write(&mut self, _: BatchTime, records: Records) -> Result<()> {
         self.written.push(records);
         Ok(())
@@ -346,7 +350,10 @@ impl PartitionedLog for MemoryInput {
         Ok(vec![self.place.1.to_string()])
     }
 
-    fn fetch(&mut self, _: &str, from: i64, max_records: usize, _: Duration) -> Result<Vec<OwnedRecord>> {
+    fn fetch(&mut self, partition: &str, from: i64, max_records: usize, wait: Duration) -> Result<Vec<OwnedRecord>> {
+        if self.ends(partition)?.end <= from {
+            std::thread::sleep(wait.min(LOOK));
+        }
         let mut all = self.all.lock();
         let topic = all.shuffled.entry(self.place.clone()).or_default();
         let record = |(offset, (key, value)): (&u64, &(Vec<u8>, Vec<u8>))| OwnedRecord {

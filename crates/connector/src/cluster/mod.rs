@@ -37,6 +37,15 @@ pub trait Tasks: Send + Sync + 'static {
     /// Fails if the system cannot be reached, or if the application has another number of tasks.
     fn create(&self, application: &str, tasks: u32) -> Result<()>;
 
+    /// Returns the number of tasks of another application, or `None` if it is not in this system. The default finds none.
+    ///
+    /// # Errors
+    /// Fails if the system cannot be reached.
+    fn count(&self, application: &str) -> Result<Option<u32>> {
+        let _ = application;
+        Ok(None)
+    }
+
     /// Connects to the log in which the processes say what they do.
     ///
     /// # Errors

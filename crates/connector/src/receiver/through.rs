@@ -307,8 +307,8 @@ impl<T: Send + 'static, R: 'static> Source for Through<T, R> {
     }
 
     fn backlog(&self) -> Backlog {
-        let Backlog { can_hurry, is_behind, .. } = self.reader().backlog();
-        Backlog { can_hurry, is_behind, ..Backlog::default() }
+        let Backlog { can_hurry, is_behind, is_ready, .. } = self.reader().backlog();
+        Backlog { can_hurry, is_behind, is_ready, ..Backlog::default() }
     }
 
     fn status(&self) -> SourceStatus {

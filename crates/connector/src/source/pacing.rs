@@ -14,6 +14,8 @@ pub struct Backlog {
     pub is_behind: bool,
     /// Even if it is not behind, the source may be planned between two multiples of the interval, for the backlog of another one.
     pub can_hurry: bool,
+    /// Records are fetched and wait for a plan. In a cluster, a request among them starts a batch.
+    pub is_ready: bool,
     /// A batch has failed for input that a person can correct where it is.
     pub awaits_correction: bool,
 }

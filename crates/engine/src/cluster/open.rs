@@ -131,7 +131,8 @@ impl Builder<InCluster> {
     }
 
     /// Lets [`rescale_from`](Self::rescale_from) continue a savepoint of that application, in place of its last state. The input
-    /// since then is processed again, and **sinks get its output a second time**. The old application is ended even if it runs.
+    /// since then is processed again, and **sinks get its output a second time**. The old application is ended even if it runs, and
+    /// so are those that have continued it. A savepoint can be used any number of times.
     pub fn repeat_output_since(mut self, savepoint: impl Into<String>) -> Self {
         self.cluster.savepoint = Some(savepoint.into());
         self

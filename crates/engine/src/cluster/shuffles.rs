@@ -10,7 +10,7 @@ use crate::operators::event_time::progress::PROGRESS;
 use crate::operators::event_time::shuffle::route as route_of_event;
 use crate::operators::program::Program;
 use crate::operators::shuffle::inbox::{Inbox, Route};
-use crate::operators::shuffle::label::unlabelled;
+use crate::operators::shuffle::label::{Kind, unlabelled};
 use crate::protocol::manifest::Manifest;
 use crate::protocol::routes::Routes;
 use crate::runtime::driver::start::Opened;
@@ -66,7 +66,8 @@ pub(super) fn open_task(
         // Those for all tasks count. In a rolling deployment, the last writer thus finds what it has sent to tasks that no longer read.
         let mut waiting = 0;
         let mut count = |record: Shuffled| {
-            let Some(record) = unlabelled(&record)? else { return Ok(()) };
+            let must_arrive = Kind::of(&record)?.is_some_and(Kind::must_arrive);
+            let Some(record) = unlabelled(&record)?.filter(|_| must_arrive) else { return Ok(()) };
             waiting += u64::from(!has_watermarks || route_of_event(&record) != Route::Nowhere);
             Ok(())
         };

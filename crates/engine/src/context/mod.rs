@@ -117,6 +117,8 @@ impl Builder {
         directory.uploaded = history.map(|history| history.checkpoints_before(manifest.batch)).unwrap_or_default();
         tracing::info!(directory = %directory.name(), state_backend = %settings.state_backend, "directory opened");
         let store_log = fenced.map(|fenced| fenced.into_log(&manifest).map(Arc::new)).transpose()?;
+        let of_task = resources.joining(&settings, &runtime).map(|joining| joining.lease());
+        resources.lease = of_task.or_else(|| store_log.as_ref().map(|log| log.lease()));
         let log: Arc<dyn BatchLog> = match &store_log {
             Some(log) => log.clone(),
             None => Arc::new(LocalBatchLog::new(&directory.log_path(), settings.log_options())),
@@ -185,6 +187,7 @@ pub(crate) fn described(
     }
     let mut parts = incidents.run(|| describe(&graph).and_then(|()| Program::of(graph)))?;
     parts.graph.incidents = incidents.clone();
+    parts.finish_shuffles(settings.drains);
     if parts.graph.accepts_change() {
         parts.graph.sources.iter_mut().for_each(|source| source.expect_use(Use::AcceptedChange));
     }
@@ -295,7 +298,7 @@ impl OpenContext {
                 process,
                 directory: opened.directory.path().into(),
                 readable: opened.parts.state.readable.as_slice().into(),
-                lease: opened.store_log.as_ref().map(|log| log.lease()),
+                lease: opened.resources.lease.clone(),
             },
             process,
             #[cfg(feature = "console")]

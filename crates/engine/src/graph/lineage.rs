@@ -158,6 +158,22 @@ impl Links {
         }
     }
 
+    /// Returns the lineage of the stream that a shuffle sends.
+    pub(crate) fn before(&self, shuffle: usize) -> &Lineage {
+        &self.0[shuffle].before
+    }
+
+    /// Returns the shuffles on the ways from a source to a stream.
+    pub(crate) fn between(&self, source: usize, stream: &Lineage) -> BTreeSet<usize> {
+        let mut found = stream.nearest.clone();
+        for (shuffle, link) in self.0.iter().enumerate().rev() {
+            if found.remove(&shuffle) && link.before.sources.contains(&source) {
+                found.extend(link.before.nearest.iter().chain([&shuffle]));
+            }
+        }
+        found
+    }
+
     pub(crate) fn readers(&self, shuffle: usize) -> u32 {
         self.0[shuffle].readers
     }

@@ -252,6 +252,11 @@ impl Role {
         matches!(&self.stage, Stage::Owner(owner) if owner.recorded < batch)
     }
 
+    /// Returns whether no record names the newest checkpoint yet.
+    pub(crate) fn owes_record(&self) -> bool {
+        matches!(&self.stage, Stage::Owner(owner) if owner.names_newest.is_none())
+    }
+
     /// Returns whether the directory was fetched, and this process has not taken over yet.
     pub(crate) fn is_copy(&self) -> bool {
         matches!(self.stage, Stage::Copy | Stage::Follower(_) | Stage::Claiming)

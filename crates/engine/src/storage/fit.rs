@@ -22,7 +22,6 @@ use super::plans::LogState;
 use crate::graph::fingerprint::{Fingerprint, of_view};
 use crate::graph::parts::SinkEntry;
 use crate::operators::calls::ANSWERS;
-use crate::operators::event_time::progress::PROGRESS;
 use crate::operators::output::trail::TRAIL;
 use crate::operators::program::Program;
 use crate::operators::shuffle::inbox::{INHERITED, Inbox};
@@ -213,12 +212,9 @@ pub(crate) fn holds_records(
     directory: &Path,
 ) -> Result<bool> {
     let (name, scratch) = (format!("{shuffle}{INHERITED}"), scratch_in(directory));
-    let keys =
-        |name: &str| checkpoint.manifest.operators.iter().find(|stored| stored.name == name).map(|stored| stored.keys);
     // One row is the ledger.
-    let has_rows = keys(&name) > Some(1);
-    if !has_rows || keys(&format!("{shuffle}{PROGRESS}")).is_none() {
-        return Ok(has_rows);
+    if !checkpoint.manifest.operators.iter().any(|stored| stored.name == name && stored.keys > 1) {
+        return Ok(false);
     }
     let held = files.reader(checkpoint, &scratch).and_then(|reader| Inbox::stored(&reader, &name));
     delete(&scratch)?;

@@ -4,7 +4,7 @@
 //! checkpoint and their `results`. `fit` and `stored_names` compare the program with what is stored, before anything is changed.
 //!
 //! If the disk may be lost, the directory is only a cache. `checkpoints` are then uploaded, and the log is in a store (`in_store`) or in
-//! a topic (`record`). `rescale` continues such an application with another number of tasks.
+//! a topic (`record`). Reads then need a `lease`. `rescale` continues such an application with another number of tasks.
 
 pub(crate) mod checkpoints;
 pub(crate) mod directory;
@@ -14,6 +14,7 @@ mod formats_tests;
 pub(crate) mod history;
 pub(crate) mod in_store;
 pub(crate) mod journal;
+pub(crate) mod lease;
 pub(crate) mod legacy;
 pub(crate) mod names;
 pub(crate) mod plans;

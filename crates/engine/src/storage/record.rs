@@ -224,6 +224,12 @@ impl TaskHistory {
         )))
     }
 
+    /// Returns whether the newest record is the last one of a graceful stop.
+    pub(crate) fn ends_gracefully(&self) -> bool {
+        let planned = self.end().map(|(batch, _)| batch);
+        self.newest.as_ref().is_some_and(|newest| planned.is_some_and(|planned| newest.committed >= planned))
+    }
+
     /// Returns the name of the newest uploaded checkpoint.
     pub(crate) fn newest_checkpoint(&self) -> Option<String> {
         self.newest.as_ref()?.checkpoints.last().cloned()
@@ -298,6 +304,18 @@ mod tests {
         assert_eq!(history.newest, Some(record(None)));
         history.add(8, &TaskRecord { deployment: [9; 16], ..record(None) }.encode()).expect("a record");
         assert_eq!((history.runs.len(), history.end()), (1, None));
+    }
+
+    #[test]
+    fn only_the_last_record_of_a_stop_ends_a_history_gracefully() {
+        let committed = |ms, record| TaskRecord { committed: BatchTime::from_ms(ms), ..record };
+        let (mut history, claim) = (TaskHistory::default(), record(None));
+        for (record, is_graceful) in
+            [(committed(7, record(Some(8))), false), (committed(8, record(None)), true), (claim, false)]
+        {
+            history.add(0, &record.encode()).expect("a record");
+            assert_eq!(history.ends_gracefully(), is_graceful);
+        }
     }
 
     #[test]

@@ -124,7 +124,7 @@ impl<B: Buffer, O> PartitionQueue<B, O> {
         self.waiting.extend(rest);
     }
 
-    /// Skips lost offsets and continues at `to`.
+    /// Skips offsets that are lost or have no records, and continues at `to`.
     pub fn jump(&mut self, to: i64) {
         self.fetched = to;
         self.pass_empty();

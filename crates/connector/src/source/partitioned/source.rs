@@ -321,6 +321,7 @@ impl<L: PartitionedLog, D: Decode> Source for PartitionedSource<L, D> {
     fn backlog(&self) -> Backlog {
         Backlog {
             can_hurry: self.options.limits.are_open(),
+            is_ready: self.running.as_ref().is_some_and(|running| running.shared.queues().has_pending()),
             is_behind: self
                 .running
                 .as_ref()

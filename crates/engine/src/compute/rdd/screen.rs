@@ -73,9 +73,13 @@ pub(crate) struct Screen {
     pub(crate) time: BatchTime,
     pub(crate) skipped: Vec<Skipped>,
     pub(crate) probe: Option<Arc<Probe>>,
+    /// Finds the records that pass the probe in any case.
+    pub(crate) is_exempt: Option<Box<IsExempt>>,
     /// The program reads skipped records as a stream of their own.
     pub(crate) has_dead_letters: bool,
 }
+
+type IsExempt = dyn Fn(&MalformedRecord) -> bool + Send + Sync;
 
 /// One pass over a strand.
 pub(super) struct Screening<'s> {
@@ -103,12 +107,13 @@ impl Screening<'_> {
         if self.screen.skipped.iter().any(|skipped| skipped.index == index && skipped.strand == self.strand) {
             return false;
         }
-        if let Some(probe) = self.screen.probe.as_ref().filter(|_| index >= self.limit && self.found.is_none()) {
+        let passes = index < self.limit || self.screen.is_exempt.as_ref().is_some_and(|is_exempt| is_exempt(&record()));
+        if let Some(probe) = self.screen.probe.as_ref().filter(|_| !passes && self.found.is_none()) {
             let record =
                 Some(record()).filter(|record| probe.origins.is_empty() || probe.origins.contains(&record.origin));
             self.found = record.map(|record| Skipped { strand: self.strand.clone(), index, record, order: None });
         }
-        index < self.limit
+        passes
     }
 
     /// Ends the pass. Returns the skipped records that go the way of malformed ones.

@@ -32,7 +32,7 @@ use crate::compute::rdd::{Key, Value};
 use crate::observe::status::Status;
 use crate::operators::state::{ReadState, Readable};
 use crate::runtime::mailbox::Message;
-use crate::storage::in_store::lease::Lease;
+use crate::storage::lease::Lease;
 use millpond_connector::Process;
 use millpond_connector::error::{Error, ErrorKind, Result};
 use millpond_connector::guard::{self, Place};

@@ -75,7 +75,7 @@ impl<A: Value + Sync> DStream<'_, (String, A)> {
             });
         });
         if graph.tasks().is_some() && !graph.is_under_test() {
-            return self.keep_in_first_task(&name, ids).of_answers(source, &replies).discard();
+            return self.keep_in_first_task(source, &name, ids).of_answers(source, &replies).discard();
         }
         let answers = Answers { name: name.clone(), ids: ids.clone(), outside: graph.outside(), codec: Codec::new() };
         let asked = move |run: &Arc<BatchRun>| {
@@ -158,9 +158,10 @@ impl<U: Send + 'static> DStream<'_, U> {
 
 impl<'g, A: Value + Sync> DStream<'g, (String, A)> {
     /// Brings the answers of all tasks to the one that has the ids. A request is there some batches before its answer.
-    fn keep_in_first_task(self, name: &Arc<str>, ids: Arc<Repeated>) -> DStream<'g, ()> {
+    fn keep_in_first_task(self, source: &str, name: &Arc<str>, ids: Arc<Repeated>) -> DStream<'g, ()> {
         self.needs_complete_results();
         let gathered = self.gather(&format!("{name}.replies"));
+        ids.failures.get_or_init(|| gathered.with_failures(source, &ids));
         let (node, of_clock) = (gathered.node(), ids.clone());
         let both = DStream::new(gathered.graph.clone(), gathered.label.clone(), gathered.as_upstream(), move |run| {
             let ids = ids.of_batch(run)?;

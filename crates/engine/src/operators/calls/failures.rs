@@ -107,11 +107,16 @@ impl CallBook {
         let (skipped, occasion) = (self.skipped(part)?, self.occasion());
         let probe = occasion.probe.clone().filter(|probe| occasion.probed.is_none() && probe.covers(part));
         let has_dead_letters = self.dead_letters.get().is_some();
+        // A search for requests must not leave out the other records of a shuffle.
+        let is_for_requests =
+            probe.as_ref().is_some_and(|probe| !probe.parts.is_empty() && self.passing.is_shuffle(part));
+        let passing = is_for_requests.then(|| self.passing.clone());
         Ok((probe.is_some() || !skipped.is_empty()).then(|| Screen {
             part: part.into(),
             time,
             skipped,
             probe,
+            is_exempt: passing.map(|passing| Box::new(move |record: &_| passing.requests_of(record).is_empty()) as _),
             has_dead_letters,
         }))
     }

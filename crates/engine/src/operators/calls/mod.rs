@@ -4,7 +4,7 @@
 //! - `effects`: `call_after_commit`
 //! - `due`: timers, timeouts and other calls that are skipped like records
 //! - `feed`: committed results for the service
-//! - `answer`, `replies`: the result for each request, and those who wait for it
+//! - `answer`, `replies`: the result for each request, and those who wait for it; `passing`: the requests behind a shuffle
 //! - `dropped`: answers that the program has removed
 //! - `failures`: functions that can fail, and the records that are skipped
 
@@ -16,6 +16,7 @@ mod effects;
 mod failures;
 mod feed;
 mod look_up;
+pub(crate) mod passing;
 pub(crate) mod replies;
 pub(crate) mod sender;
 pub mod settings;
@@ -96,6 +97,7 @@ pub(crate) struct ToSkip {
 pub(crate) struct CallBook {
     occasion: Mutex<Occasion>,
     pub(crate) signals: Arc<Signals>,
+    pub(crate) passing: Arc<passing::Passing>,
     /// How many failing records of a batch the program takes as dead letters.
     pub(crate) dead_letters: std::sync::OnceLock<u32>,
     /// The operators that make due calls, each after those that it reads from.

@@ -40,7 +40,7 @@ impl<A: Clone> Outcome<A> {
                 "the id {id:?} belongs to another request, so this one was not processed. Give each request an id of its own"
             )));
         }
-        answer.clone().ok_or_else(|| {
+        answer.clone().filter(|_| first.failure.is_none()).ok_or_else(|| {
             let what = match &first.failure {
                 Some(why) => format!("has failed, and has changed nothing: {why}"),
                 None => {

@@ -10,7 +10,7 @@ use millpond_connector::codec;
 use millpond_connector::error::{Error, ErrorKind, Result};
 use millpond_state::{Operator, OperatorSpec, Partition, Slot, StateReader, StateStore, hash};
 
-use super::label::{Labelled, Sender};
+use super::label::{Kind, Labelled, Sender, unlabelled};
 use super::ledger::Ledger;
 use crate::operators::state::AnyOperator;
 use crate::operators::tables::loads::{Report, TableLoad};
@@ -44,7 +44,7 @@ fn records_of(row: Row) -> impl Iterator<Item = Shuffled> {
 pub(crate) struct Inbox {
     pub(crate) shuffle: String,
     /// Takes a record without its label.
-    pub(crate) route: fn(&Shuffled) -> Route,
+    route: fn(&Shuffled) -> Route,
     /// Set if the shuffle carries the edits of a table.
     pub(crate) table: OnceLock<Arc<TableLoad>>,
     name: String,
@@ -52,9 +52,19 @@ pub(crate) struct Inbox {
 }
 
 impl Inbox {
-    /// Returns whether a record of the shuffle is one of the program, and no watermark or end of a batch.
+    /// Returns whether a record of the shuffle is one that the program must get: no watermark, no end of a batch, and no result of an
+    /// empty batch in a drain.
     pub(crate) fn is_of_program(&self, record: &Shuffled) -> Result<bool> {
-        Ok(super::label::unlabelled(record)?.is_some_and(|record| (self.route)(&record) != Route::Nowhere))
+        Ok(Kind::of(record)?.is_some_and(Kind::must_arrive) && self.route_of(record)? != Route::Nowhere)
+    }
+
+    /// Returns which new tasks get a record, which has its label.
+    pub(crate) fn route_of(&self, record: &Shuffled) -> Result<Route> {
+        Ok(match Kind::of(record)? {
+            Some(Kind::Ids) => Route::ToAll,
+            Some(Kind::Failure) => Route::ByShard,
+            _ => unlabelled(record)?.as_ref().map_or(Route::Nowhere, self.route),
+        })
     }
 
     pub(crate) fn new(shuffle: &str, route: fn(&Shuffled) -> Route) -> Self {
@@ -106,7 +116,7 @@ impl Inbox {
         };
         for number in 0..if stored.is_none() { count } else { 0 } {
             for record in records_of(rows.take(number)?) {
-                if let Labelled::Record(sender, _) = Labelled::read(&record.value)? {
+                if let Labelled::Record(sender, ..) = Labelled::read(&record.value)? {
                     ready.entry(sender.map(|(time_ms, _)| time_ms)).or_default().push(record);
                 }
             }
@@ -114,8 +124,8 @@ impl Inbox {
         let (mut fresh, mut reports) = (BTreeMap::<_, Vec<_>>::new(), Vec::new());
         for record in records {
             match Labelled::read(&record.value)? {
-                Labelled::Record(None, _) => ready.entry(None).or_default().push(record),
-                Labelled::Record(Some(sender), _) => fresh.entry(sender).or_default().push(record),
+                Labelled::Record(None, ..) => ready.entry(None).or_default().push(record),
+                Labelled::Record(Some(sender), ..) => fresh.entry(sender).or_default().push(record),
                 Labelled::End(sender, shuffles, report) => {
                     ledger.parts.entry(sender).or_default().ends_in = shuffles;
                     reports.push((sender, report));

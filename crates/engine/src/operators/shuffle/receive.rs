@@ -1,6 +1,7 @@
 //! Reads all shuffles of a batch, and delivers what is complete.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, PoisonError, RwLock, RwLockReadGuard, RwLockWriteGuard};
 use std::time::Duration;
 
@@ -9,14 +10,17 @@ use millpond_connector::error::Result;
 use millpond_connector::incidents::{Incident, Incidents};
 use millpond_connector::time::BatchTime;
 
+use super::empty::drop_drained;
 use super::inbox::Inbox;
-use super::label::unlabelled;
+use super::label::{Kind, has_plain_label, unlabelled};
 use super::ledger::{self, LAG_MS, Member};
+use super::requests::{Way, notes};
 use crate::compute::exec::Task;
 use crate::compute::rdd::{Compute, Feed, Out, Rdd, RddEnv, in_chunks};
 use crate::graph::lineage::{Lineage, Links};
 use crate::graph::run::BatchRun;
 use crate::graph::stream::Node;
+use crate::operators::calls::CallBook;
 
 /// How much more a batch takes out of the inboxes than it has received. It always takes whole batches of the writers.
 const CATCH_UP_BYTES: u64 = 64 << 20;
@@ -25,9 +29,13 @@ const CATCH_UP_BYTES: u64 = 64 << 20;
 pub(crate) struct Shuffles {
     pub(super) task: u32,
     pub(super) tasks: u32,
-    /// The memos of what a batch has received and sent.
+    /// The memos of what a batch has received and sent, and of whether only shuffles can give it input.
     pub(super) received: usize,
     pub(super) sent: usize,
+    pub(super) is_empty: usize,
+    /// The last batch has left something in an inbox.
+    pub(super) holds_parts: AtomicBool,
+    pub(super) outside: Arc<CallBook>,
     /// Changes only while the program is described.
     pub(super) wiring: RwLock<Wiring>,
 }
@@ -36,6 +44,8 @@ pub(crate) struct Shuffles {
 pub(super) struct Wiring {
     pub(super) links: Links,
     pub(super) ends: Vec<Ends>,
+    pub(super) ways: Vec<Way>,
+    pub(super) drains: bool,
 }
 
 /// The source and the sink of a shuffle.
@@ -45,11 +55,15 @@ pub(super) struct Ends {
     pub(super) source: Node<Shuffled>,
     pub(super) inbox: Arc<Inbox>,
     pub(super) sink: usize,
+    /// A hash of the steps around it.
+    pub(super) steps: u64,
 }
 
 /// The records that a batch or a round gets, by shuffle and time.
-struct Delivery {
-    records: Vec<BTreeMap<u64, Arc<Vec<Shuffled>>>>,
+pub(super) struct Delivery {
+    pub(super) records: Vec<BTreeMap<u64, Arc<Vec<Shuffled>>>>,
+    /// By shuffle: the ids and failures of requests. A round has none.
+    pub(super) notes: Vec<Vec<Shuffled>>,
     /// `None` inside of a round.
     rounds: Option<BTreeMap<u64, Arc<BatchRun>>>,
 }
@@ -89,23 +103,24 @@ impl Shuffles {
         Ok(delivery.rounds.as_ref().map(|rounds| times.into_iter().map(|time_ms| rounds[time_ms].clone()).collect()))
     }
 
-    fn delivery(&self, run: &Arc<BatchRun>) -> Result<Arc<Delivery>> {
+    pub(super) fn delivery(&self, run: &Arc<BatchRun>) -> Result<Arc<Delivery>> {
         run.once(self.received, || {
-            let (records, mut rounds) = (self.receive(run)?, BTreeMap::new());
+            let (Delivery { records, notes, .. }, mut rounds) = (self.receive(run)?, BTreeMap::new());
             let in_rounds = records.iter().enumerate().filter(|(shuffle, _)| self.wiring().links.has_rounds(*shuffle));
             for time_ms in in_rounds.flat_map(|(_, times)| times.keys().copied()).collect::<BTreeSet<_>>() {
                 let env = RddEnv { batch: BatchTime::from_ms(time_ms), ..RddEnv::clone(&run.env) };
                 let round = BatchRun::new(Arc::new(env), Vec::new(), Some(run.env.interval_ms));
                 let own = records.iter().map(|all| [(time_ms, all.get(&time_ms).cloned().unwrap_or_default())].into());
-                round.once(self.received, || Ok(Arc::new(Delivery { records: own.collect(), rounds: None })))?;
+                let own = Delivery { records: own.collect(), notes: Vec::new(), rounds: None };
+                round.once(self.received, || Ok(Arc::new(own)))?;
                 rounds.insert(time_ms, round);
             }
-            Ok(Arc::new(Delivery { records, rounds: Some(rounds) }))
+            Ok(Arc::new(Delivery { records, notes, rounds: Some(rounds) }))
         })
     }
 
-    fn receive(&self, run: &Arc<BatchRun>) -> Result<Vec<BTreeMap<u64, Arc<Vec<Shuffled>>>>> {
-        let Wiring { links, ends } = &*self.wiring();
+    fn receive(&self, run: &Arc<BatchRun>) -> Result<Delivery> {
+        let Wiring { links, ends, ways, .. } = &*self.wiring();
         let (batch_ms, interval_ms, legacy) = (run.env.batch.as_ms(), run.env.interval_ms, run.env.legacy());
         let (mut arrivals, mut limit_bytes) = (Vec::new(), CATCH_UP_BYTES);
         for Ends { source, inbox, .. } in ends {
@@ -143,8 +158,18 @@ impl Shuffles {
             }
             complete.insert(group, senders);
         }
+        let holds_parts = arrivals.iter().enumerate().any(|(shuffle, arrival)| {
+            arrival.ledger.parts.keys().any(|sender| complete[&links.group(shuffle)].binary_search(sender).is_err())
+        });
+        self.holds_parts.store(holds_parts, Ordering::Relaxed);
+        let mut noted = vec![Vec::new(); ends.len()];
         let delivered = arrivals.into_iter().enumerate().map(|(shuffle, arrival)| {
-            let by_time = arrival.deliver(&complete[&links.group(shuffle)], batch_ms)?;
+            let mut by_time = arrival.deliver(&complete[&links.group(shuffle)], batch_ms)?;
+            let is_note = |record: &mut Shuffled| matches!(Kind::of(record), Ok(Some(Kind::Ids | Kind::Failure)));
+            for records in by_time.values_mut().filter(|records| !records.iter().all(has_plain_label)) {
+                noted[shuffle].extend(records.extract_if(.., is_note));
+                drop_drained(records, ends[shuffle].steps, links.has_rounds(shuffle));
+            }
             if links.is_simultaneous(shuffle) && by_time.values().any(|records| !records.is_empty()) {
                 let Ends { id, inbox, .. } = &ends[shuffle];
                 let detail =
@@ -157,7 +182,12 @@ impl Shuffles {
             }
             Ok(by_time.into_iter().map(|(time_ms, records)| (time_ms, Arc::new(records))).collect())
         });
-        delivered.collect()
+        let records = delivered.collect::<Result<_>>()?;
+        if !ways.is_empty() {
+            let hashes = noted.iter().map(|of| notes::<Vec<u64>>(of, Kind::Ids)).collect::<Result<Vec<_>>>()?;
+            self.outside.passing.set(hashes.into_iter().flatten().flatten().collect());
+        }
+        Ok(Delivery { records, notes: noted, rounds: None })
     }
 }
 

@@ -4,10 +4,11 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex, PoisonError};
 
 use millpond_connector::cluster::{SHARDS, task_of_shard};
+use millpond_connector::codec;
 use millpond_connector::error::Result;
 use millpond_connector::sink::Records;
 
-use super::label;
+use super::label::{self, Kind};
 use super::receive::{Shuffles, Wiring};
 use crate::graph::output::{BatchOutputs, Output, OutputTarget};
 use crate::graph::run::BatchRun;
@@ -35,7 +36,7 @@ pub(super) struct Outbox {
 
 impl Outbox {
     /// Sends a batch or a round.
-    fn send(&self, run: &Arc<BatchRun>, outputs: &BatchOutputs, sent: Sent) -> Result<()> {
+    fn send(&self, run: &Arc<BatchRun>, outputs: &BatchOutputs, sent: Sent, kind: Kind) -> Result<()> {
         let (shuffle, tasks, mut time_ms) = (self.shuffle, self.shuffles.tasks, run.env.batch.as_ms());
         let wiring = self.shuffles.wiring();
         let (links, sink) = (&wiring.links, wiring.ends[shuffle].sink);
@@ -50,7 +51,7 @@ impl Outbox {
             sent.add(shuffle, time_ms, 0..tasks);
         }
         drop(wiring);
-        let (label, target) = (label::of_record((time_ms, self.shuffles.task))?, outputs.targets[sink].clone());
+        let (label, target) = (label::of_record((time_ms, self.shuffles.task), kind)?, outputs.targets[sink].clone());
         let relabel = move |batch, records: Records| {
             let (mut labelled, mut value, mut readers) = (Records::new(), label.clone(), [false; SHARDS as usize]);
             for record in records.iter() {
@@ -75,10 +76,11 @@ impl Output for Outbox {
 
     fn run(&self, run: &Arc<BatchRun>, outputs: &BatchOutputs) -> Result<()> {
         let sent = run.once(self.shuffles.sent, || Ok(Sent::default()))?;
+        let kind = self.shuffles.kind(self.shuffle, run)?;
         let before = self.shuffles.wiring().links.passes_on(self.shuffle).cloned();
         match before.map_or(Ok(None), |before| self.shuffles.rounds(&before, run))? {
-            Some(rounds) => rounds.iter().try_for_each(|round| self.send(round, outputs, sent.clone())),
-            None => self.send(run, outputs, sent),
+            Some(rounds) => rounds.iter().try_for_each(|round| self.send(round, outputs, sent.clone(), kind)),
+            None => self.send(run, outputs, sent, kind),
         }
     }
 }
@@ -92,12 +94,24 @@ impl Output for EndOfBatch {
     }
 
     fn run(&self, run: &Arc<BatchRun>, outputs: &BatchOutputs) -> Result<()> {
-        let Wiring { links, ends } = &*self.0.wiring();
-        let sent = run.once(self.0.sent, || Ok(Sent::default()))?;
+        let (sent, failures) = (run.once(self.0.sent, || Ok(Sent::default()))?, self.0.failures(run)?);
+        let ids = self.0.passed_ids(run)?;
+        let Wiring { links, ends, .. } = &*self.0.wiring();
         let mut records = BTreeMap::<usize, Records>::new();
+        for (shuffle, failure) in failures {
+            let mut note = label::of_record((run.env.batch.as_ms(), self.0.task), Kind::Failure)?;
+            codec::encode(&failure, &mut note)?;
+            records.entry(ends[shuffle].sink).or_default().push(Some(&[0]), Some(&note));
+            sent.add(shuffle, run.env.batch.as_ms(), [0]);
+        }
         for ((time_ms, reader), shuffles) in sent.0.lock().unwrap_or_else(PoisonError::into_inner).iter() {
             let first_shard = (reader * u32::from(SHARDS)).div_ceil(self.0.tasks) as u8;
             for &shuffle in shuffles {
+                if let Some(ids) = ids.get(&shuffle).filter(|ids| !ids.is_empty()) {
+                    let mut note = label::of_record((*time_ms, self.0.task), Kind::Ids)?;
+                    codec::encode(ids, &mut note)?;
+                    records.entry(ends[shuffle].sink).or_default().push(Some(&[first_shard]), Some(&note));
+                }
                 let together = shuffles.iter().filter(|other| links.group(**other) == links.group(shuffle));
                 let ids: Vec<u64> = together.map(|other| ends[*other].id).collect();
                 let report = ends[shuffle].inbox.table.get().map(|table| table.report(run.env.batch.as_ms()));

@@ -47,7 +47,7 @@ impl<'g> Graph<'g> {
         let shuffle = shuffles.rewire().links.add(lineage.clone(), readers);
         self.with_program(|parts| {
             let (id, sink) = (hash::key_hash(name.as_bytes()), parts.graph.sinks.len() - 1);
-            shuffles.rewire().ends.push(Ends { id, source: received.node(), inbox: inbox.clone(), sink });
+            shuffles.rewire().ends.push(Ends { id, source: received.node(), inbox: inbox.clone(), sink, steps: 0 });
             parts.graph.steps.shuffles.push(inbox.shuffle.clone());
             parts.shuffles.inboxes.push(inbox);
             parts.shuffles.hops = parts.shuffles.hops.max(lineage.hops + 1);
@@ -63,12 +63,14 @@ impl<'g> Graph<'g> {
     }
 
     /// The first call must come from a shuffle.
-    fn shuffles(&self) -> Arc<Shuffles> {
+    pub(super) fn shuffles(&self) -> Arc<Shuffles> {
         self.with_program(|parts| {
             let first = || {
                 let (task, tasks) = (self.task_number(), self.tasks().unwrap_or(1));
-                let (received, sent) = (self.next_memo(), self.next_memo());
-                let shuffles = Arc::new(Shuffles { task, tasks, received, sent, wiring: Default::default() });
+                let (received, sent, is_empty) = (self.next_memo(), self.next_memo(), self.next_memo());
+                let (outside, (holds_parts, wiring)) = (parts.calls.outside.clone(), Default::default());
+                let shuffles =
+                    Arc::new(Shuffles { task, tasks, received, sent, is_empty, holds_parts, outside, wiring });
                 parts.graph.upkeep.push(Box::new(EndOfBatch(shuffles.clone())));
                 shuffles
             };

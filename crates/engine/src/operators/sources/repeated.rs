@@ -4,7 +4,7 @@
 //! a source. Ids expire by the times at which later ones were received: a repetition can wait for its batch for any time.
 
 use std::collections::HashMap;
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use serde::de::IgnoredAny;
@@ -85,6 +85,8 @@ pub(crate) struct Repeated {
     source: Arc<str>,
     /// Puts out the repetitions among the arrivals. `None` if another task has the ids.
     repetitions: Option<Node<Arrival>>,
+    /// The ids and reasons of requests that have failed behind a shuffle, some batches after their arrival.
+    pub(crate) failures: Arc<OnceLock<Node<(String, String)>>>,
     arrivals_memo: usize,
     result_memo: usize,
     earlier_memo: usize,
@@ -101,14 +103,16 @@ impl Repeated {
         }
         let (arrivals_memo, is_here) = (graph.next_memo(), !graph.is_elsewhere(&scope));
         let arrivals = move |run: &BatchRun| run.once(arrivals_memo, || Ok(Arrivals::default()));
+        let failures = Arc::<OnceLock<_>>::default();
+        let late = failures.clone();
         let ids = DStream::new(graph.clone(), source.clone(), Upstream::source(source.clone()), move |run| {
-            Ok(Rdd::of_partitions(run.env.clone(), vec![arrivals(run)?.to_vec()]))
+            Ok(Rdd::of_partitions(run.env.clone(), vec![[failed(&late, run)?, arrivals(run)?.to_vec()].concat()]))
         });
         graph.with_program(|parts| parts.state.companions.push((source.to_string(), IDS.into())));
         let repetitions = ids.in_scope(scope).map_with_clock(
             (&format!("{source}{IDS}"), &format!("retention {retention_ms} ms")),
             STEP_MS,
-            move |run| Ok(clock_ms(run, &arrivals(run)?)),
+            move |run| arrivals(run).map(|all| if all.is_empty() { 0 } else { clock_ms(run, &all) }),
             |batch, _, arrival, first| repetition(batch, arrival, first),
         );
         let repetitions = repetitions.schema(2, |until_ms: u64| First { until_ms, ..First::default() });
@@ -116,6 +120,7 @@ impl Repeated {
         Repeated {
             source: source.clone(),
             repetitions,
+            failures,
             arrivals_memo,
             result_memo: graph.next_memo(),
             earlier_memo: graph.next_memo(),
@@ -191,7 +196,7 @@ impl Repeated {
             },
         );
         let arrivals: Arrivals = run.once(self.arrivals_memo, || self.with_outcomes(run.env.batch, ids.collect()?))?;
-        if arrivals.is_empty() {
+        if arrivals.is_empty() && failed(&self.failures, run)?.is_empty() {
             return Ok(repeated);
         }
         let Some(repetitions) = &self.repetitions else {
@@ -209,6 +214,16 @@ impl Repeated {
     }
 }
 
+/// Returns the late failures of a batch, as arrivals that are remembered until no time.
+fn failed(failures: &OnceLock<Node<(String, String)>>, run: &Arc<BatchRun>) -> Result<Vec<(String, Arrival)>> {
+    let Some(failures) = failures.get() else { return Ok(Vec::new()) };
+    let arrival = |(id, why)| {
+        let first = First { failure: Some(why), ..First::default() };
+        (id, Arrival { partition: 0, index: 0, received_ms: 0, first })
+    };
+    Ok(failures.rdd(run)?.collect()?.into_iter().map(arrival).collect())
+}
+
 fn clock_ms(run: &BatchRun, arrivals: &Arrivals) -> u64 {
     arrivals.iter().map(|(_, of)| of.received_ms).fold(run.env.batch.as_ms(), u64::min)
 }
@@ -223,6 +238,10 @@ fn repetition(batch: BatchTime, arrival: Option<Arrival>, state: &mut State<'_, 
         state.remove();
         return None;
     };
+    if arrival.first.until_ms == 0 {
+        state.update(First { failure: arrival.first.failure, ..state.get()?.clone() });
+        return None;
+    }
     if let Some(first) = state.get() {
         if arrival.received_ms.min(batch.as_ms()) <= first.until_ms {
             return Some(Arrival { first: first.clone(), ..arrival });

@@ -17,6 +17,8 @@ pub(super) struct Idle {
     sleeps: bool,
     /// No source has had input from the newest plan up to this time.
     silent_until_ms: u64,
+    /// The next batch is a heartbeat, and is not left out.
+    owes_heartbeat: bool,
     /// All plans after this one are heartbeats.
     heartbeats_after: Option<BatchTime>,
 }
@@ -42,7 +44,8 @@ impl Machine {
             (self.checkpoint_number(self.full) + 1).saturating_mul(checkpoint_interval_ms).saturating_add(zero.as_ms())
                 - checkpoint_lead_ms;
         let checkpoint_ms = Some(checkpoint_ms).filter(|ms| *ms > planned_ms && self.has_news()).unwrap_or(u64::MAX);
-        let before_ms = checkpoint_ms.min(self.quiet_until_ms).saturating_sub(1);
+        let owed_ms = if self.idle.owes_heartbeat { self.idle.silent_until_ms } else { u64::MAX };
+        let before_ms = checkpoint_ms.min(self.quiet_until_ms).saturating_sub(1).min(owed_ms);
         let heartbeat_ms = if self.schedule.pays_per_plan { PAID_HEARTBEAT_MS } else { HEARTBEAT_MS };
         self.grid_after(before_ms.clamp(planned_ms, planned_ms + heartbeat_ms.saturating_sub(interval_ms)))
     }
@@ -51,6 +54,16 @@ impl Machine {
     pub(super) fn due_time(&self) -> BatchTime {
         let after_silence = self.grid_after(self.idle.silent_until_ms.max(self.planned.as_ms()));
         if self.idle.sleeps { self.alarm() } else { self.alarm().min(after_silence) }
+    }
+
+    /// Returns whether batches are left out, and none is on its way.
+    pub(crate) fn is_asleep(&self) -> bool {
+        self.phase == Phase::Live && self.idle.sleeps && self.committed == self.planned
+    }
+
+    /// Brings the next heartbeat forward to the next batch time.
+    pub(crate) fn owe_heartbeat(&mut self) {
+        self.idle.owes_heartbeat = true;
     }
 
     pub(crate) fn has_news(&self) -> bool {

@@ -23,6 +23,8 @@ use crate::runtime::sinks::barriers::Barrier;
 
 /// Interval at which the driver looks at open calls that it waits for.
 const CALLS_STEP: Duration = Duration::from_millis(10);
+/// The same for the topics, while the caller of a request waits for them.
+const ROUND_STEP: Duration = Duration::from_millis(1);
 
 pub(super) struct CallDriver {
     pub(super) outside: Arc<CallBook>,
@@ -90,10 +92,10 @@ impl CallDriver {
         self.after_commit.iter().for_each(|part| guard::call_or_log(Place::Drop, "a record", || work(&**part)));
     }
 
-    /// Returns the sources of which a plan has requests.
+    /// Returns the sources of which a plan has requests, and the shuffles that can deliver some.
     pub(super) fn requests_in(&self, plan: &BatchPlan) -> Vec<Arc<str>> {
         let has_records = |name: &&Arc<str>| plan.sources.iter().any(|of| *of.source == ***name && of.plan.records > 0);
-        self.requests.iter().filter(has_records).cloned().collect()
+        self.requests.iter().filter(has_records).cloned().chain(self.outside.passing.shuffles()).collect()
     }
 
     pub(super) fn open_calls(&self) -> impl Iterator<Item = OpenCalls> {
@@ -255,9 +257,10 @@ impl Driver {
         self.calls.holds_time.then(|| if self.may_plan_between() { between() } else { next })
     }
 
-    /// Returns when to look at the open calls again.
+    /// Returns when to look at the open calls again, or at the topics through which a request comes.
     pub(super) fn calls_due(&self, now: Instant) -> Option<Instant> {
-        (self.machine.only_awaits_calls() || self.machine.is_held).then_some(now + CALLS_STEP)
+        let of_calls = (self.machine.only_awaits_calls() || self.machine.is_held).then_some(now + CALLS_STEP);
+        self.inputs.hurry_to_catch_up().then_some(now + ROUND_STEP).or(of_calls)
     }
 
     /// Gives the open calls half of a graceful stop, and commits their outcomes. The next start sends the others again.

@@ -5,7 +5,7 @@ use std::task::{Wake, Waker};
 use std::time::{Duration, Instant};
 
 use super::{Driver, Flow};
-use crate::graph::pacing::BatchNeeds;
+use crate::operators::program::Program;
 use crate::protocol::machine::{Event, StopPace};
 use crate::runtime::pacing::alarm::Alarm;
 use crate::storage::plans;
@@ -26,7 +26,7 @@ pub(super) struct Idleness {
     pub(super) may_sleep: bool,
     /// Of missed batches, only those for which an operator is due have to be computed.
     pub(super) may_skip: bool,
-    may_hurry: bool,
+    pub(super) may_hurry: bool,
     has_schedules: bool,
     /// When an operator needs its next batch; 0 if that is unknown.
     pub(super) due_ms: u64,
@@ -37,19 +37,21 @@ pub(super) struct Idleness {
 }
 
 impl Idleness {
-    pub(super) fn of(batch_needs: &BatchNeeds) -> Self {
+    /// The tasks of a cluster take turns with their backlogs, unless requests would have to wait for that.
+    pub(super) fn of(parts: &Program, is_task: bool) -> Self {
+        let batch_needs = &parts.graph.batch_needs;
         Idleness {
             may_sleep: !batch_needs.sees_empty,
-            may_skip: !batch_needs.sees_empty,
-            may_hurry: !batch_needs.is_regular,
+            may_skip: !batch_needs.sees_empty && !is_task,
+            may_hurry: !batch_needs.is_regular && (!is_task || !parts.calls.requests.is_empty()),
             has_schedules: !batch_needs.schedules.is_empty(),
             ..Idleness::default()
         }
     }
 
     /// Plans every batch. A test can still let a month pass at once.
-    pub(super) fn regular(self, may_skip: bool) -> Self {
-        Idleness { may_skip: self.may_skip && may_skip, ..Idleness::default() }
+    pub(super) fn regular(self) -> Self {
+        Idleness { may_skip: self.may_skip, ..Idleness::default() }
     }
 
     pub(super) fn planned(&mut self, plan: &BatchPlan, is_brief: bool, now: Instant) {
@@ -110,7 +112,7 @@ impl Driver {
             || self.barriers.wait_beyond(self.machine.planned)
             || self.calls.open_calls().any(|calls| calls.answered > 0 || calls.needs_batch)
             || self.admin.has_orders()
-            || self.inputs.catch_up.is_running()
+            || self.inputs.catch_up.is_running() && !self.inputs.hurry_to_catch_up()
             || self.replay.holds_upkeep();
         if is_needed {
             return Ok(false);
@@ -154,9 +156,23 @@ impl Driver {
         }
     }
 
+    /// Has an idle task commit a batch after an upload, because the checkpoint counts only when a record names it.
+    fn name_upload(&mut self) -> Flow {
+        let is_unnamed = self.member.as_ref().is_some_and(|member| member.role.owes_record());
+        if is_unnamed && self.machine.is_asleep() {
+            self.handle(Event::Woken(self.clock.now_ms()))?;
+            self.machine.owe_heartbeat();
+        }
+        Flow::Continue(())
+    }
+
     pub(super) fn hurry(&mut self) -> Flow {
         let may_hurry = self.inputs.requests.is_some() && self.may_plan_between();
         self.inputs.requests.iter_mut().for_each(|requests| requests.may_hurry = may_hurry);
+        if self.inputs.hurry_to_catch_up() && self.inputs.look_at_round() {
+            self.barriers.due = Some(self.clock.now());
+        }
+        self.name_upload()?;
         if self.request_due().is_some() {
             return self.handle(Event::Backlog(self.clock.now_ms()));
         }

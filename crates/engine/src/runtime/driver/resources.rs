@@ -10,6 +10,7 @@ use crate::runtime::pacing::fair_scheduling::Turns;
 use crate::runtime::task::control::Control;
 use crate::runtime::task::join::Joining;
 use crate::runtime::task::throttle::Throttle;
+use crate::storage::lease::Lease;
 use crate::storage::rescale::Predecessor;
 use crate::threads::actor::Runtime;
 use millpond_connector::cluster::TaskStorage;
@@ -42,6 +43,8 @@ pub(crate) struct Resources {
     pub(crate) storage: Option<TaskStorage>,
     /// Where a process without a cluster keeps its log and its checkpoints.
     pub(crate) store: Option<Arc<dyn FileStore>>,
+    /// What a read needs, if another process can take over without stopping this one.
+    pub(crate) lease: Option<Arc<Lease>>,
     /// The directory was made from another log, so no process can start with it later.
     pub(crate) is_inherited: bool,
 }

@@ -57,7 +57,9 @@ impl Driver {
         let (at_most, order) = self.allowance(batch).unwrap_or_default();
         let waits = (format!("the search for the records that make batch {batch} fail"), self.clock.now_ms());
         self.reporting.status.update(|shown| shown.stuck = Some(waits));
-        let (answers, requests) = (self.occasion(batch).answers, self.requests_in(batch));
+        let (answers, mut requests) = (self.occasion(batch).answers, self.requests_in(batch));
+        // If other records may be left out too, the search does not tell them from the requests in a shuffle.
+        requests.retain(|part| at_most == 0 || !self.calls.outside.passing.is_shuffle(part));
         let mut trials = FromCheckpoint(self, suspect);
         let mut search = Search::new(&mut trials, answers, requests, at_most as usize);
         let unseen = || {

@@ -91,10 +91,10 @@ impl Opened {
         let manifest = &journal.manifest;
         fit::inherit(manifest, &parts.graph.shared_by_sinks);
 
-        // The tasks of a cluster report to each other in every batch, and a test with a manual clock expects each one.
-        let is_regular = resources.storage.is_some() || clock.until(clock.now_ms()).is_none();
-        let idleness = Idleness::of(&parts.graph.batch_needs);
-        let idleness = if is_regular { idleness.regular(resources.storage.is_none()) } else { idleness };
+        // A test with a manual clock expects each batch.
+        let is_regular = clock.until(clock.now_ms()).is_none();
+        let idleness = Idleness::of(&parts, resources.storage.is_some());
+        let idleness = if is_regular { idleness.regular() } else { idleness };
         let goes_by_time = parts.graph.needs_every_batch || parts.graph.batch_needs.follows_time;
         let reporter = mailbox.reporter("commits");
         let at_work = status.read().sink_at_work.clone();
@@ -115,7 +115,7 @@ impl Opened {
         let alone = |place| {
             Alone::start(place, &runtime, &directory, &journal, &parts, mailbox.reporter("uploads checkpoints"))
         };
-        let questions = Questions::new(self.store_log.as_ref().map(|log| log.lease()));
+        let questions = Questions::new(resources.lease.clone());
         let alone = resources.store.clone().zip(self.store_log).map(alone).transpose()?;
         let state = ProgramState::start(&mut parts, runner, directory, manifest, &runtime, &mailbox)?;
         let mut inputs = Inputs::new(&mut parts, &settings, &journal.plans, manifest, saved_records);
@@ -151,7 +151,7 @@ impl Opened {
             barriers: Default::default(),
             machine: Machine::new(schedule, manifest.batch, manifest.batch, journal.plans.planned()),
             erasure: Erasure::new(&settings, manifest.zero, manifest.batch, manifest.erased),
-            turn: Turn::new(resources.turns.clone(), mailbox.sender()),
+            turn: Turn::new(resources.turns.clone().filter(|_| !idleness.may_hurry), mailbox.sender()),
             settings,
             clock,
             stall_detector,

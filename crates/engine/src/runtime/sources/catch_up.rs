@@ -10,6 +10,8 @@ use crate::operators::program::Program;
 pub(crate) struct CatchUp {
     pub(super) shuffles: Vec<usize>,
     relayed: Vec<usize>,
+    /// The sources of which the running round still lacks something.
+    lacking: Vec<usize>,
     wanted: u64,
     begun: u64,
     /// The newest round whose records are in a plan, and the same for logged plans.
@@ -51,13 +53,36 @@ impl Inputs {
         self.catch_up.wanted
     }
 
+    /// Returns whether a round runs that does not wait for the interval. That is how a request starts its batches in a cluster.
+    pub(crate) fn hurry_to_catch_up(&self) -> bool {
+        self.catch_up.is_running() && self.hurried_requests().is_some()
+    }
+
+    /// Looks between two plans whether a round has ended, because only the marker of a transaction was missing. Returns whether it has.
+    pub(crate) fn look_at_round(&mut self) -> bool {
+        let before = self.catch_up.done;
+        self.check_round();
+        self.continue_rounds();
+        self.catch_up.done > before
+    }
+
+    /// Returns whether records are fetched that the running round waits for.
+    pub(super) fn round_needs_plan(&self) -> bool {
+        let is_ready = |number: &usize| {
+            let backlog = self.sources[*number].backlog();
+            backlog.is_ready && backlog.can_hurry && !self.is_held(*number, false)
+        };
+        self.catch_up.lacking.iter().any(is_ready)
+    }
+
     pub(super) fn check_round(&mut self) {
         let rounds = &mut self.catch_up;
-        // Each source has to learn of its first call.
-        if rounds.reached < rounds.begun
-            && rounds.sources().filter(|number| !self.sources[*number].is_loaded()).count() == 0
-        {
-            rounds.reached = rounds.begun;
+        if rounds.reached < rounds.begun {
+            // Each source has to learn of its first call.
+            rounds.lacking = rounds.sources().filter(|number| !self.sources[*number].is_loaded()).collect();
+            if rounds.lacking.is_empty() {
+                rounds.reached = rounds.begun;
+            }
         }
     }
 

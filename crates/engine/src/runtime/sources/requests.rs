@@ -65,6 +65,7 @@ impl Inputs {
     }
 
     pub(crate) fn have_waiting_request(&self) -> bool {
-        self.hurried_requests().is_some_and(|requests| requests.bell.has_rung()) && self.begun.is_none()
+        self.hurried_requests().is_some_and(|requests| requests.bell.has_rung() || self.round_needs_plan())
+            && self.begun.is_none()
     }
 }

@@ -1,11 +1,12 @@
 //! What a process wants of one of its tasks, and how far the task has come.
 
-use std::sync::{Arc, Condvar, MutexGuard};
+use std::sync::{Arc, Condvar, MutexGuard, OnceLock};
 use std::time::Duration;
 
 use super::heartbeat::{Attempt, Role};
 use crate::protocol::admin::GivenOrder;
 use crate::protocol::role::Goal;
+use crate::storage::lease::Lease;
 use crate::threads::actor::Runtime;
 use crate::threads::fork::ForkMutex;
 use millpond_connector::cluster::MemberLog;
@@ -32,6 +33,7 @@ pub(crate) struct Control {
     state: ForkMutex<ControlState>,
     changed: Condvar,
     pub(crate) process: Option<Arc<ProcessLinks>>,
+    pub(super) lease: OnceLock<Arc<Lease>>,
 }
 
 #[derive(Default)]
@@ -70,7 +72,7 @@ pub(crate) struct ProcessLinks {
 impl Control {
     pub(crate) fn new(goal: Goal, process: Arc<ProcessLinks>) -> Self {
         let state = ForkMutex::new(ControlState { goal, ..ControlState::default() });
-        Control { state, changed: Condvar::new(), process: Some(process) }
+        Control { state, process: Some(process), ..Control::default() }
     }
 
     pub(crate) fn lock(&self) -> MutexGuard<'_, ControlState> {

@@ -14,7 +14,7 @@ pub(crate) const MEMBER: &str = "member/";
 /// Beginning of the key of an attempt. The number of the task follows.
 pub(crate) const ATTEMPT: &str = "attempt/";
 /// The version of all that the members of a cluster write for each other. A member cannot read what one with a higher number writes.
-pub(crate) const PROTOCOL: u8 = 4;
+pub(crate) const PROTOCOL: u8 = 5;
 
 /// What a process does with a task.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]

@@ -2,8 +2,7 @@
 
 use std::path::PathBuf;
 use std::sync::Arc;
-
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use super::control::Control;
 use super::crash_loop::CrashLoop;
@@ -19,6 +18,7 @@ use crate::runtime::sinks::Outputs;
 use crate::runtime::sinks::commit_queue::Feed;
 use crate::storage::directory::Directory;
 use crate::storage::journal::Journal;
+use crate::storage::lease::Lease;
 use crate::storage::record::{TaskRecord, push_result};
 use crate::threads::actor::{Runtime, Worker};
 use millpond_connector::cluster::TaskStorage;
@@ -34,6 +34,9 @@ const WRITTEN_BYTES: usize = 1 << 20;
 pub(crate) struct Member {
     pub(crate) role: Role,
     pub(crate) crash_loop: CrashLoop,
+    lease: Arc<Lease>,
+    /// The oldest batch whose record is on its way, and since when. Its commit shows that nobody had taken over by then.
+    recorded: Option<(BatchTime, Instant)>,
     pub(super) storage: TaskStorage,
     pub(super) control: Arc<Control>,
     pub(super) runtime: Runtime,
@@ -66,6 +69,8 @@ impl Member {
         Ok(Member {
             role: Role::new(directory.uploaded.clone(), settings.batch_interval, is_marked),
             crash_loop: CrashLoop::new(storage.task.number, control.clone()),
+            lease: joining.lease(),
+            recorded: None,
             storage: storage.clone(),
             control: control.clone(),
             runtime: runtime.clone(),
@@ -93,8 +98,15 @@ impl Member {
     pub(crate) fn handle(&mut self, event: Event) -> Result<()> {
         match event {
             Event::Computed => self.crash_loop.passed(),
-            Event::Committed(batch) => self.crash_loop.committed(batch),
-            Event::Recovered(_) => self.crash_loop.interrupted(),
+            Event::Recorded(Cursor { batch, .. }) => _ = self.recorded.get_or_insert((batch, self.runtime.now())),
+            Event::Committed(batch) => {
+                self.crash_loop.committed(batch);
+                self.recorded.take_if(|(of, _)| *of <= batch).into_iter().for_each(|(_, at)| self.lease.confirm(at));
+            }
+            Event::Recovered(_) => {
+                self.crash_loop.interrupted();
+                self.recorded = None;
+            }
             _ => {}
         }
         for command in self.role.handle(event) {

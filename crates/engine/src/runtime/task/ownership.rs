@@ -15,6 +15,7 @@ use crate::storage::journal::Journal;
 use crate::storage::record::{TaskHistory, TaskRecord, as_result};
 use crate::storage::refusals::SINK;
 use crate::storage::results::Copier;
+use millpond_connector::cluster::TaskStorage;
 use millpond_connector::controls;
 use millpond_connector::error::{Error, ErrorKind, Result};
 use millpond_connector::log::BatchPlan;
@@ -62,7 +63,7 @@ impl Member {
         self.adopt_results(&history, journal, known)?;
         self.runs.clone_from(&journal.runs);
         // The time keeps epochs rising even if the task log is lost.
-        self.epoch.set(history.newest.map_or(1, |newest| newest.epoch + 1).max(wall_ms));
+        self.epoch.set(history.newest.as_ref().map_or(1, |newest| newest.epoch + 1).max(wall_ms));
         // The last owner may be deleting earlier ones, so their objects must not be used again.
         checkpoints.drain(..checkpoints.len().saturating_sub(KEPT));
         self.uploader.send(Job::Inherit { checkpoints: checkpoints.clone(), runs: journal.runs.clone() });
@@ -75,6 +76,7 @@ impl Member {
             outputs.append_record(record.alone(&settings.application), cursor)?;
         }
         millpond_connector::failpoints::reach("task-claimed");
+        self.outwait_lease(&history)?;
         tracing::debug!(task = self.storage.task.number, epoch = self.epoch.get(), "task claimed");
         self.control.claimed(self.epoch.get());
         self.handle(Event::Claimed { checkpoints, cursor })?;
@@ -141,7 +143,11 @@ impl Member {
         if history.newest.as_ref().is_none_or(|newest| self.runs.contains(&newest.run)) {
             return Ok(());
         }
-        let what = format!("another process has taken over {} and continues it, so this one stops", self.storage.task);
-        Err(Error::new(ErrorKind::TakenOver, what))
+        Err(taken_over(&self.storage))
     }
+}
+
+pub(super) fn taken_over(storage: &TaskStorage) -> Error {
+    let what = format!("another process has taken over {} and continues it, so this one stops", storage.task);
+    Error::new(ErrorKind::TakenOver, what)
 }

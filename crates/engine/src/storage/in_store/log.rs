@@ -18,10 +18,11 @@ use millpond_connector::source::BlockId;
 use millpond_connector::{Backoff, controls, guard};
 
 use super::fence::{Listed, Objects, last, without_fences};
-use super::lease::Lease;
+use super::lease::Fence;
 use super::object::{self, Head, Placed, name_of};
 use crate::protocol::admin::GivenOrder;
 use crate::storage::checkpoints::{REQUESTS, make_empty};
+use crate::storage::lease::Lease;
 use crate::storage::record::TaskRecord;
 use crate::threads::actor::Worker;
 
@@ -75,7 +76,7 @@ impl StoreLog {
     pub(super) fn open(objects: Objects, listed: Listed, newest: Head, cache: PathBuf) -> Result<Self> {
         make_empty(&cache)?;
         let head = Head { span: newest.span.end..newest.span.end, void: Vec::new(), ..newest };
-        let lease = Lease::new(objects.clone(), last(&listed));
+        let lease = Lease::new(Fence(objects.clone(), last(&listed)), &objects.runtime);
         let state = State { head, listed, ..State::default() };
         let shared = Arc::new(Shared { objects, cache, lease, state: Mutex::new(state) });
         let own = shared.clone();

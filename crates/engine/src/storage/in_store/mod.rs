@@ -5,7 +5,7 @@
 //! - `open` brings the directory up to date, or hands the application to a cluster
 
 mod fence;
-pub(crate) mod lease;
+mod lease;
 pub(crate) mod log;
 mod object;
 pub(crate) mod open;

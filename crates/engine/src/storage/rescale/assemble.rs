@@ -11,7 +11,6 @@ use super::shares::{self, Heirs, Shards, base_of, heirs_of, shards_of, tasks_wit
 use super::{NewProgram, OldTask, Predecessor};
 use crate::operators::program::Program;
 use crate::operators::shuffle::inbox::{INHERITED, Inbox, Route};
-use crate::operators::shuffle::label::unlabelled;
 use crate::operators::state::{ENTRIES, PAGES, Parent, Rescaled, Share, is_by_partition};
 use crate::protocol::manifest::Manifest;
 use crate::protocol::routes::Routes;
@@ -128,7 +127,7 @@ impl Assembly<'_> {
         divided.shuffles.inboxes.iter().try_for_each(|inbox| {
             match self.in_flight(inbox, held.remove(&inbox.shuffle).unwrap_or_default())? {
                 records if parts.graph.is_divided => inbox.fill(self.store, records),
-                records if records.is_empty() => Ok(()),
+                records if records.iter().all(|record| matches!(inbox.is_of_program(record), Ok(false))) => Ok(()),
                 _ => Err(Error::configuration(format!(
                     "the old application has run again after its check, and left records in shuffle `{}`. A single task has no shuffles, \
                      so delete the topics and the directory of this application, and give it two tasks",
@@ -204,7 +203,7 @@ impl Assembly<'_> {
         let mut records = Vec::new();
         let mut keep = |record: Shuffled| {
             let is_own = record.key.first().is_some_and(|shard| self.own.contains(&u16::from(*shard)));
-            match unlabelled(&record)?.as_ref().map_or(Route::Nowhere, inbox.route) {
+            match inbox.route_of(&record)? {
                 Route::ByShard if is_own => records.push(record),
                 Route::ToAll => records.push(record),
                 Route::ByShard | Route::Nowhere => {}

@@ -162,8 +162,13 @@ impl Predecessor {
             }
             self.copy_shared_files(storage, program.parts)?;
             mark::write(storage, &self.application)?;
-            for (number, old) in (0..).zip(&mut old).filter(|(_, old)| !old.is_sealed) {
-                *old = seal::seal(&self.storage_of(number), old, &task.application)?;
+            if self.savepoint.is_some() {
+                let seen = &mut Default::default();
+                seal::give_up(&self.storage, &self.application, &old[0].manifest, &task.application, seen)?;
+            } else {
+                for (number, old) in (0..).zip(&mut old).filter(|(_, old)| !old.is_sealed) {
+                    *old = seal::seal(&self.storage_of(number), old, &task.application)?;
+                }
             }
             tracing::info!(application = self.application, "the application is ended; this one continues it");
         }

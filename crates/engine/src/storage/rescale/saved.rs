@@ -15,7 +15,6 @@ use crate::protocol::legacy;
 use crate::protocol::manifest::{Manifest, PARSER};
 use crate::protocol::routes::Routes;
 use crate::storage::checkpoints::Checkpoints;
-use crate::storage::record::TaskHistory;
 
 const VERSION: u8 = 1;
 
@@ -108,7 +107,7 @@ pub(super) fn look(storage: &TaskStorage, name: &str, successor: &str) -> Result
     let other = || Error::configuration(format!("savepoint `{name}` does not have {}", storage.task));
     let (checkpoint, parser) = BTreeMap::from_iter(tasks).remove(&storage.task.id()).ok_or_else(other)?;
     let checkpoint = Checkpoints::new(&storage.checkpoints).find(&checkpoint)?;
-    let is_sealed = seal::newest(storage, &TaskHistory::read(&*storage.log)?, successor)?.successor.is_some();
+    let is_sealed = seal::is_sealed_for(storage, successor)?;
     let mut manifest = Manifest::decode(&checkpoint.manifest.meta)?;
     manifest.parser.get_or_insert(legacy::manifest::parser(parser));
     Ok(OldTask { task: storage.task.clone(), savepoint: Some(name.into()), checkpoint, manifest, is_sealed })

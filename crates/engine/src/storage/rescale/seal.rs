@@ -2,6 +2,7 @@
 //!
 //! The record is committed after a fence, like that of a new owner. A process that starts the task later finds it, and stops.
 
+use std::collections::BTreeSet;
 use std::path::Path;
 
 use super::OldTask;
@@ -12,7 +13,7 @@ use crate::storage::fit;
 use crate::storage::names::batch_of;
 use crate::storage::record::{TaskHistory, TaskRecord};
 use crate::storage::refusals::SINK;
-use millpond_connector::cluster::TaskStorage;
+use millpond_connector::cluster::{ClusterStorage, TaskStorage};
 use millpond_connector::error::{Error, ErrorKind, Result};
 use millpond_connector::remedy::{Term, setting};
 use millpond_connector::sink::{Cursor, SinkStart};
@@ -30,20 +31,67 @@ pub(super) fn look(storage: &TaskStorage, successor: &str) -> Result<OldTask> {
 /// # Errors
 /// [`ErrorKind::Retry`] if another process seals it at the same time.
 pub(super) fn seal(storage: &TaskStorage, seen: &OldTask, successor: &str) -> Result<OldTask> {
+    let old = append(storage, &seen.manifest, successor, |history| ended(storage, history, successor))?;
+    Ok(OldTask { is_sealed: true, ..old })
+}
+
+/// Seals an application however it has ended, for a return to a savepoint. Those that have continued it are sealed before it, so a
+/// later attempt finds them as long as one of them can run. `seen` has the applications that were looked at.
+pub(super) fn give_up(
+    cluster: &ClusterStorage,
+    application: &str,
+    manifest: &Manifest,
+    successor: &str,
+    seen: &mut BTreeSet<String>,
+) -> Result<()> {
+    seen.insert(application.to_owned());
+    for storage in (0..cluster.count).map(|number| cluster.of_task(application, number)) {
+        if is_sealed_for(&storage, successor)? {
+            continue;
+        }
+        append(&storage, manifest, successor, |history| {
+            // A task that has never run must not begin either.
+            let newest = history.newest.unwrap_or_default();
+            if let Some(other) = newest.successor.as_ref().filter(|of| *of != successor && !seen.contains(*of)) {
+                seen.insert(other.clone());
+                match cluster.tasks.count(other)? {
+                    Some(count) => {
+                        give_up(&ClusterStorage { count, ..cluster.clone() }, other, manifest, successor, seen)?
+                    }
+                    None => tracing::warn!(
+                        "application `{other}` has continued `{application}`, and cannot be ended, because its topics are deleted \
+                         or on other brokers. Stop it if it still runs"
+                    ),
+                }
+            }
+            Ok(((), newest))
+        })?;
+    }
+    Ok(())
+}
+
+pub(super) fn is_sealed_for(storage: &TaskStorage, successor: &str) -> Result<bool> {
+    let newest = TaskHistory::read_newest(&*storage.log)?.newest;
+    Ok(newest.is_some_and(|newest| newest.successor.as_deref() == Some(successor)))
+}
+
+/// Fences a task, and commits the record that `decide` returns for its final history, with the successor.
+fn append<T>(
+    storage: &TaskStorage,
+    manifest: &Manifest,
+    successor: &str,
+    decide: impl FnOnce(TaskHistory) -> Result<(T, TaskRecord)>,
+) -> Result<T> {
     let start = SinkStart {
         run: RUN,
-        ..fit::sink_start(SINK, &storage.task.id(), &seen.manifest, Path::new(""), &Default::default())
+        ..fit::sink_start(SINK, &storage.task.id(), manifest, Path::new(""), &Default::default())
     };
     let mut sink = storage.log.sink();
     sink.read_cursor(&start)?;
-    let cursor = sink.fence(&start)?.ok_or_else(|| has_not_run(storage))?;
-    let history = TaskHistory::read_final(&*storage.log)?;
-    // What has followed a savepoint is given up, however it has ended.
-    let (old, newest) = match seen.savepoint {
-        Some(_) => (seen.clone(), newest(storage, &history, successor)?),
-        None => ended(storage, history, successor)?,
-    };
-    if newest.successor.is_none() {
+    let (deployment, batch) = (manifest.deployment, manifest.batch);
+    let cursor = sink.fence(&start)?.unwrap_or(Cursor { deployment, run: RUN, batch, plans: 0, digest: 0, records: 0 });
+    let (decided, newest) = decide(TaskHistory::read_final(&*storage.log)?)?;
+    if newest.successor.as_deref() != Some(successor) {
         let record = TaskRecord { run: RUN, successor: Some(successor.to_owned()), ..newest };
         let committed = sink.begin(cursor.batch, &[]).and_then(|()| {
             sink.write(cursor.batch, record.alone(&start.application))?;
@@ -54,7 +102,7 @@ pub(super) fn seal(storage: &TaskStorage, seen: &OldTask, successor: &str) -> Re
         committed.map_err(|error| Error::new(ErrorKind::Retry, format!("cannot end {}: {error}", storage.task)))?;
     }
     sink.close();
-    Ok(OldTask { is_sealed: true, ..old })
+    Ok(decided)
 }
 
 /// Returns a task whose newest checkpoint is that of its last batch and whose output is complete, and its newest record.
@@ -94,12 +142,12 @@ fn has_not_run(storage: &TaskStorage) -> Error {
 }
 
 /// Returns the newest record of a task that no third application has continued.
-pub(super) fn newest(storage: &TaskStorage, history: &TaskHistory, successor: &str) -> Result<TaskRecord> {
+fn newest(storage: &TaskStorage, history: &TaskHistory, successor: &str) -> Result<TaskRecord> {
     let newest = history.newest.clone().ok_or_else(|| has_not_run(storage))?;
     if let Some(other) = newest.successor.as_ref().filter(|other| *other != successor) {
         return Err(Error::configuration(format!(
-            "application `{other}` has continued {} already. Rescale from `{other}` instead, which has only the savepoints that were made of it; or, if that has never started, \
-             give this application its id",
+            "application `{other}` has continued {} already. Rescale from `{other}` instead, or go back to a savepoint with \
+             repeat_output_since. If `{other}` has never started, give this application its id",
             storage.task
         )));
     }

@@ -201,3 +201,14 @@ fn a_source_that_polls_is_asked_once_in_each_interval_also_during_a_long_batch()
     [Event::Tick(1000), Event::Tick(2000), Event::Woken(2001)].into_iter().for_each(|event| driver.tell(event));
     assert_eq!((driver.log.len(), driver.machine.next_due_ms()), (1, Some(3000)));
 }
+
+#[test]
+fn an_owed_heartbeat_comes_at_the_next_batch_time_and_needs_no_checkpoint() {
+    let mut driver = Driver { has_input: true, ..Driver::new(10) };
+    assert_eq!(driver.run_until(12_500), [1000, 10_000]);
+    assert!(driver.machine.is_asleep());
+    driver.tell(Event::Woken(12_500));
+    driver.machine.owe_heartbeat();
+    assert_eq!(driver.run_until(50_000), [1000, 10_000, 13_000, 43_000]);
+    assert_eq!(driver.checkpoints, [10_000]);
+}
