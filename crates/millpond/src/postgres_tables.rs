@@ -4,6 +4,7 @@ use millpond_postgres::{AnyChange, Change};
 use serde::de::DeserializeOwned;
 
 use crate::DStream;
+use crate::extend::StreamPieces;
 
 /// Divides the changes of several Postgres tables. Part of the [`prelude`](crate::prelude).
 pub trait PostgresTables<'g> {
@@ -25,6 +26,6 @@ pub trait PostgresTables<'g> {
 impl<'g> PostgresTables<'g> for DStream<'g, AnyChange> {
     fn of_table<R: DeserializeOwned + Send + 'static>(&self, name: &str, table: &str) -> DStream<'g, Change<R>> {
         let wanted = table.to_owned();
-        self.clone().try_map(move |change| change.of(&wanted)).flat_map(|change| change).named(name, table)
+        self.clone().try_map_within(name, move |change| change.of(&wanted)).flat_map(|change| change).named(name, table)
     }
 }

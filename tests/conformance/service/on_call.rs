@@ -39,7 +39,8 @@ fn log_of(values: &[u64]) -> Clicks {
 #[test]
 fn an_error_names_the_offsets_of_the_batch_and_on_request_the_key_unless_it_is_hidden() {
     let error = |pipeline| run_log(&Bench::new(), &log_of(&[0]), 1, pipeline).unwrap_err().to_string();
-    assert_has(&error(shares), &["key 42: operator `sums`", "`in` a at offsets 0 to 0", "run `millpond skip /"]);
+    assert!(error(shares).starts_with("operator `sums`, batch "), "{}", error(shares));
+    assert_has(&error(shares), &[": key 42: ", "`in` a at offsets 0 to 0", "run `millpond skip /"]);
     assert_has(
         &error(|pairs| pairs.try_fold_state("sums", 0, |_, _| Err("too small".into()))),
         &["key 42", "too small"],
@@ -62,7 +63,7 @@ fn the_record_that_an_error_names_is_skipped_once_and_a_seek_reads_it_again() {
             .give(pond(&bench))
             .unwrap()
     };
-    assert_has(&run(4).unwrap_err(), &["partition a, offset 2: operator"]);
+    assert_has(&run(4).unwrap_err(), &["operator `in.map", "partition a, offset 2: panicked"]);
     for _ in 0..2 {
         Order::Skip { source: "in".into(), record: "a@2".into() }.give(pond(&bench)).unwrap();
     }

@@ -118,6 +118,8 @@ fn fed_changes_name_their_table_and_a_misspelt_table_is_an_error() {
         pond
     };
     assert_eq!(fed("s.\"B\"").tick().output("out"), ["2"]);
-    assert_says(&fed("a").try_tick().unwrap_err().to_string(), "a row of table a does not fit");
+    let misfit = fed("a").try_tick().unwrap_err().to_string();
+    assert!(misfit.starts_with("operator `rows`, batch "), "{misfit}");
+    assert_says(&misfit, "a row of table a does not fit");
     assert_says(&fed("b").try_tick().unwrap_err().to_string(), "the source has no table b");
 }

@@ -219,8 +219,8 @@ impl Task {
                     .trace
                     .and_then(|trace| trace.origin.take())
                     .filter(|origin| !error.to_string().contains(origin));
-                let error = error.context(place(&operator, self.batch, self.partition));
                 let error = shown.into_iter().chain(origin).fold(error, Error::context);
+                let error = error.context(place(&operator, self.batch, self.partition));
                 if let Some(reports) = self.reports {
                     let (request, reason) = (self.request.take(), error.to_string());
                     reports.with_suspects(|suspects| suspects.failed(request, operator.zip(key), reason));

@@ -6,7 +6,7 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 
 use crate::compute::exec::pulsing;
-use crate::compute::rdd::{EachChunk, Merge, Rdd, StorageLevel, Untyped, in_chunks, mapping, try_mapping};
+use crate::compute::rdd::{AnyRdd, EachChunk, Merge, Rdd, StorageLevel, Untyped, in_chunks, mapping, try_mapping};
 use crate::graph::Graph;
 use crate::graph::stream::DStream;
 use crate::graph::upstream::Upstream;
@@ -306,6 +306,19 @@ impl<'g, T: Send + 'static> DStream<'g, T> {
 /// Methods of `DStream` for extensions.
 #[easy_ext::ext(StreamPieces)]
 impl<'g, T: Send + 'static> DStream<'g, T> {
+    /// Like `try_map`, for a step that belongs to `operator`. Errors name that, because the program has no `try_map` there.
+    pub fn try_map_within<U: Send + 'static>(
+        self,
+        operator: &str,
+        f: impl Fn(T) -> Result<U> + Send + Sync + 'static,
+    ) -> DStream<'g, U> {
+        let (each_chunk, operator) = (try_mapping(move |record| f(record).map_err(failed)), Arc::<str>::from(operator));
+        let each_chunk = Arc::<EachChunk>::from(each_chunk);
+        let scope = self.scope.with_new_keys();
+        let step = Box::new(move |rdd: AnyRdd, _: &_, _: &_| Ok(rdd.narrow_any(&operator, each_chunk.clone())));
+        self.cast().apply_boxed("try_map", step).in_scope(scope).cast()
+    }
+
     /// Like `try_map`, for runs of neighbouring records that weigh about `limit` together.
     pub fn try_map_runs<U: Send + 'static>(
         self,

@@ -53,7 +53,9 @@ fn sweep_times(graph: &Graph<'_>, keyed: Arc<AnyKeyed>) {
     graph.sweep_schedule(Box::new(move || {
         let Opened { timers, timer_times, .. } = keyed.opened()?;
         let has_none: IsSpent = Arc::new(|row| row.downcast_ref::<TimerRow>().is_some_and(|row| row.at_ms.is_empty()));
-        Ok(timer_times.zip(timers).map(|(entries, timers)| Schedule { entries, owners: vec![(timers.erased(), has_none)] }))
+        Ok(timer_times
+            .zip(timers)
+            .map(|(entries, timers)| Schedule { entries, owners: vec![(timers.erased(), has_none)] }))
     }));
 }
 

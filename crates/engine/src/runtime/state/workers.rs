@@ -390,7 +390,7 @@ impl BatchRunner {
         let run_all = |parts: &[Box<dyn Output>]| {
             parts.iter().try_for_each(|part| {
                 self.executor.reports.watch.enter(part.name())?;
-                caught(|| part.run(&run, outputs)).map_err(|error| error.context(format!("operator `{}`", part.name())))
+                caught(|| part.run(&run, outputs)).map_err(|error| blame(error, "operator", part.name()))
             })
         };
         run_all(&self.before_outputs)?;
@@ -405,7 +405,7 @@ impl BatchRunner {
             });
             // Includes additions outside of tasks, in for_each_rdd.
             let (outcome, added) = accumulator::stage(|| caught(|| output.run(&run, outputs)));
-            let outcome = outcome.map_err(|error| error.context(format!("output `{}`", output.name())));
+            let outcome = outcome.map_err(|error| blame(error, "output", output.name()));
             added.keep();
             if let Some((listener_clock, mut operation)) = operation {
                 operation.end_ms = Some(self.now_ms(listener_clock));
@@ -425,4 +425,10 @@ impl BatchRunner {
 /// Runs user functions outside of tasks, such as those of `transform`. A panic fails the batch, not the thread.
 fn caught(run: impl FnOnce() -> Result<()>) -> Result<()> {
     guard::call(Place::Output, run)?
+}
+
+/// Names the part that was running, unless the error begins with an operator. Streams are lazy, so an output runs the operators
+/// before it, and is innocent of their errors.
+fn blame(error: Error, kind: &str, name: &str) -> Error {
+    if error.message().starts_with("operator `") { error } else { error.context(format!("{kind} `{name}`")) }
 }
