@@ -257,6 +257,31 @@ fn readers_see_the_whole_entity_and_a_failed_request_changes_no_part_of_it() {
 }
 
 #[test]
+fn entries_expire_in_a_month_without_records_which_then_passes_at_once() {
+    let mut pond = millpond_testkit::TestPond::new(|graph| {
+        let names = graph.source("in", FileSource::directory("in")).map(|name| (name, ()));
+        let customers =
+            graph.entities::<String, Customer, (u8,)>("customers").on(names.clone(), |call, (), customer| {
+                customer.recent.insert_until(1, 1, call.time() + minutes(1));
+                Ok(())
+            });
+        customers.served().results().discard();
+        let lists = names.map_with_collection("lists", |time, _, (), list: &mut List<u8>| {
+            list.push_until(1, time + minutes(1));
+            [list.len()]
+        });
+        lists.served().sink("out", FileSink::json("out"));
+        Ok(())
+    });
+    let sizes = |pond: &millpond_testkit::TestPond| {
+        let size = |name| pond.running().unwrap().state::<String, CollectionSize>(name).unwrap().get(&"ada".to_owned());
+        ["customers.recent", "lists"].map(|name| size(name).unwrap().map(|size| size.entries))
+    };
+    assert_eq!(sizes(pond.feed("in", ["ada"]).tick()), [Some(1); 2]);
+    assert_eq!(sizes(pond.advance(minutes(31 * 24 * 60))), [None; 2]);
+}
+
+#[test]
 fn duplicates_are_dropped_in_order_until_their_ids_are_forgotten() {
     let many = Vec::from_iter((0..300_u64).map(|n| (n * 7 % 100, n)));
     let batches = vec![many.clone(), vec![(1, 300), (100, 301)], vec![], vec![], vec![(2, 302), (1, 303)], vec![]];

@@ -33,7 +33,14 @@ fn others() -> impl Iterator<Item = String> {
     (200..300).map(|number| format!("customer Annabel Quix{number}"))
 }
 
-/// Keeps each customer in three operators, whose deadlines are at least a day away. Puts out the name of each one that is due.
+millpond::entity! {
+    struct Account {
+        address: String,
+        orders: Map<u8, String>,
+    }
+}
+
+/// Keeps each customer in four operators, whose deadlines are at least a day away. Puts out the name of each one that is due.
 fn customers<'g>(messages: DStream<'g, Message>, out: &Collection) {
     let keep = |time: BatchTime, name: &String, comes: Option<bool>, state: &mut State<'_, String>, has_timer: bool| {
         match comes {
@@ -53,6 +60,18 @@ fn customers<'g>(messages: DStream<'g, Message>, out: &Collection) {
         .clone()
         .map_with_state("reminded", move |time, name, comes, state| keep(time, name, comes, state, true));
     reminded.timers().sink("timers", out.sink());
+    let accounts = messages.graph().entities::<String, Account, (String,)>("accounts");
+    let accounts = accounts.on(messages.clone(), |call, comes, account| {
+        if comes {
+            account.address = format!("the address of {}", call.key());
+            account.orders.insert_until(1, call.key().clone(), call.time() + 365 * DAY);
+            call.set_timer(call.time() + 365 * DAY);
+        } else {
+            call.remove();
+        }
+        Ok(())
+    });
+    accounts.on_timer(|_, _| Ok(())).on_timeout(365 * DAY, |_, _| Ok(())).results().discard();
     let orders = messages.map_with_collection("orders", |time, name, comes, orders: &mut Map<u8, String>| {
         match comes {
             true => drop(orders.insert_until(1, name.clone(), time.as_ms() + 365 * DAY_MS)),

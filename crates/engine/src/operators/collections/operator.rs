@@ -102,8 +102,7 @@ where
         output.finish()
     }
 
-    /// Expiry has no output, so it can wait for the next batch with records.
-    fn is_idle(&self, _: usize) -> bool {
-        self.batch.is_idle()
+    fn is_idle(&self, partition: usize) -> bool {
+        self.batch.is_idle() && self.tables.has_nothing_due(partition, &self.batch.env)
     }
 }

@@ -134,6 +134,12 @@ impl Tables {
         tables
     }
 
+    /// Returns whether it is known that no entry of a partition expires in this batch.
+    pub(crate) fn has_nothing_due(&self, partition: usize, env: &RddEnv) -> bool {
+        let earliest_ms = self.expiry.operator().map(|times| Times::earliest_ms(&times, partition, Some(FOREVER_MS)));
+        earliest_ms.is_ok_and(|ms| ms >= env.batch.as_ms())
+    }
+
     /// Locks a partition for a task, and removes the entries that have expired.
     pub(crate) fn begin(&self, partition: usize, env: &RddEnv) -> Result<(Upkeep, Box<dyn Selected>)> {
         let (sizes, now_ms) = (self.sizes.opened()?.states.typed().partition(partition), env.batch.as_ms());

@@ -51,6 +51,10 @@ impl<K: Key, E: Entity, R: Results> Function<K, Message, E::Value, R::Any> for O
         self.tables.iter().map(|table| table.stage.clone()).collect()
     }
 
+    fn has_nothing_due(&self, partition: usize) -> bool {
+        self.collections.iter().all(|tables| tables.has_nothing_due(partition, &self.env))
+    }
+
     fn lock(&self, partition: usize) -> Result<Locked<E>> {
         let locked = self.collections.iter().map(|tables| tables.begin(partition, &self.env));
         let (upkeep, collections) = locked.collect::<Result<(Vec<_>, Vec<_>)>>()?;

@@ -18,6 +18,11 @@ pub(crate) trait Function<K, V, S, U>: Send + Sync + 'static {
         Vec::new()
     }
 
+    /// Returns whether a task without calls can be left out.
+    fn has_nothing_due(&self, _partition: usize) -> bool {
+        true
+    }
+
     fn lock(&self, partition: usize) -> Result<Self::Locked>;
 
     /// `encoded` returns the stored form of the key. A failure unwinds.

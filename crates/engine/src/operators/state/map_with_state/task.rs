@@ -102,6 +102,7 @@ impl<K: Key, V: Send + 'static, S: Value, U: Send + 'static, F: Function<K, V, S
     fn is_idle(&self, partition: usize) -> bool {
         self.batch.is_idle()
             && self.timers_ms.is_none()
+            && self.f.has_nothing_due(partition)
             && self.batch.opened.has_nothing_due(partition, &self.batch.env)
     }
 }
