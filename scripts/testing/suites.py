@@ -35,7 +35,7 @@ HUGE_PAGES = {"MALLOC_CONF": "thp:always,metadata_thp:always"}
 # These programs wait for servers, processes and timeouts most of the time. They start in this order, so long ones come first.
 WAITING = (
     *("tests/recovery", "tests/cluster", "tests/kafka", "upgrade/upgrade_servers", "chaos/", "tests/"),
-    *("objects/tables", "postgres/capture", "conformance/lives", "own-loop/", "example-service/"),
+    *("objects/tables", "postgres/capture", "conformance/lives", "billing/", "own-loop/", "example-service/"),
 )
 # These sync many files, and do not test the disk.
 IN_MEMORY = ("conformance/", "ml/", "graph/")

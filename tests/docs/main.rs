@@ -48,7 +48,7 @@ fn files(directory: &Path, extension: &str) -> Vec<PathBuf> {
 }
 
 fn source_files() -> Vec<PathBuf> {
-    let folders = ["tests", "testing", "benches", "examples/gallery", "examples/own-loop"];
+    let folders = ["tests", "testing", "benches", "examples/billing", "examples/gallery", "examples/own-loop"];
     PRODUCT.iter().chain(&folders).flat_map(|folder| files(&root().join(folder), "rs")).collect()
 }
 
