@@ -14,6 +14,7 @@
 //! - `answers`: recorded answers, open calls and skipped records
 //! - `pushes`: ids, and gaps in sequence numbers
 //! - `requests`: the digests and failures that ids remember
+//! - `trailing`: the output that waits for a trailing sink
 //! - `service`: a store, answered requests, withdrawn plans and rolling files
 //! - `calendar`: windows of the calendar, and the safeguards of watermarks
 //! - `stored`: reads a fixture's output and checkpoint
@@ -44,4 +45,5 @@ mod silence;
 mod state;
 mod stored;
 mod tables;
+mod trailing;
 mod values;
