@@ -144,7 +144,7 @@ fn every_stateful_operator_source_and_sink_has_a_killed_and_a_stopped_fixture() 
     let required = &operators() | &connectors();
     for known in [
         "as_table",
-        "timers",
+        "timeout",
         "event::session",
         "graph::components",
         "ml::model",
