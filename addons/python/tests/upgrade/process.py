@@ -83,7 +83,8 @@ def main(name, backend, ending):
                 threading.main_thread().join()
 
         running = start_after(4, hang_in_batch_4)
-        assert reached.wait(LIMIT_SECONDS)
+        # A wait with a timeout would end at once, because the kernel does not see the shifted clock.
+        wait_for(running, reached.is_set)
         push(5)
         # Batch 3 is committed, 4 is being computed, and the records of 5 are only in the log. The checkpoint is of batch 2, or of 3
         # if that took long.
