@@ -119,7 +119,7 @@ fn fed_changes_name_their_table_and_a_misspelt_table_is_an_error() {
     };
     assert_eq!(fed("s.\"B\"").tick().output("out"), ["2"]);
     let misfit = fed("a").try_tick().unwrap_err().to_string();
-    assert!(misfit.starts_with("operator `rows`, batch "), "{misfit}");
+    assert!(misfit.starts_with("with records fed to `shop`: operator `rows`, batch "), "{misfit}");
     assert_says(&misfit, "a row of table a does not fit");
     assert_says(&fed("b").try_tick().unwrap_err().to_string(), "the source has no table b");
 }

@@ -74,6 +74,7 @@ pub(super) fn try_task(
             return Outcome::Lost;
         }
         let mut task = Task::new(batch, partition).with_claim(claim.cloned()).with_reports(reports);
+        task.attempts = attempt;
         task.trace = (std::mem::take(&mut is_at_fault) && attempt == max_attempts).then(Default::default);
         let trace = task.trace.clone();
         let Failed { error, has_left_half } = match task.attempt(|task| stage.run(task)) {
@@ -101,7 +102,6 @@ pub(super) fn try_task(
             attempt += 1;
             continue;
         }
-        let error = if attempt == 1 { error } else { error.context(format!("tried {attempt} times")) };
         return Outcome::Failed { attempts: attempt, error };
     }
     Outcome::Lost

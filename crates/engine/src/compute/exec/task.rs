@@ -32,6 +32,8 @@ const OWNED_BYTES: usize = 128;
 pub(crate) struct Task {
     pub(crate) batch: BatchTime,
     pub(crate) partition: usize,
+    /// This one and those before it.
+    pub(crate) attempts: u32,
     pub(crate) legacy: Arc<Legacy>,
     /// The operator whose function is running, for error messages.
     operator: Arc<Whereabouts>,
@@ -60,6 +62,7 @@ impl Task {
         Task {
             batch,
             partition,
+            attempts: 1,
             legacy: Legacy::none().clone(),
             operator: Arc::default(),
             report: RefCell::new(None),
@@ -219,7 +222,8 @@ impl Task {
                     .trace
                     .and_then(|trace| trace.origin.take())
                     .filter(|origin| !error.to_string().contains(origin));
-                let error = shown.into_iter().chain(origin).fold(error, Error::context);
+                let tried = (self.attempts > 1).then(|| format!("tried {} times", self.attempts));
+                let error = shown.into_iter().chain(origin).chain(tried).fold(error, Error::context);
                 let error = error.context(place(&operator, self.batch, self.partition));
                 if let Some(reports) = self.reports {
                     let (request, reason) = (self.request.take(), error.to_string());
