@@ -10,14 +10,14 @@ use serde_json::json;
 
 use crate::{Failure, LIMIT, Meter, await_records, builder, place};
 
-const TOPIC: &str = "events";
+pub(crate) const TOPIC: &str = "events";
 const PARTITIONS: i32 = 4;
 
-pub(crate) fn run(events: usize, intervals_ms: &[u64]) -> Result<(), Failure> {
+/// Starts a broker whose topic has this many events.
+pub(crate) fn broker_with(events: usize) -> Result<KafkaBroker, Failure> {
     let broker = KafkaBroker::builder().heap_limit_mib(1024).start()?;
     broker.create_topic(TOPIC, PARTITIONS as u32, &[])?;
-    let mut config = ClientConfig::new();
-    let producer: BaseProducer = config.set("bootstrap.servers", broker.bootstrap_servers()).create()?;
+    let producer: BaseProducer = ClientConfig::new().set("bootstrap.servers", broker.bootstrap_servers()).create()?;
     for (number, event) in (0..).zip(nexmark::EventGenerator::default().take(events)) {
         let value = serde_json::to_vec(&event)?;
         producer
@@ -29,12 +29,17 @@ pub(crate) fn run(events: usize, intervals_ms: &[u64]) -> Result<(), Failure> {
     }
     producer.flush(LIMIT)?;
     rustix::fs::sync();
+    Ok(broker)
+}
+
+pub(crate) fn run(events: usize, intervals_ms: &[u64]) -> Result<(), Failure> {
+    let broker = broker_with(events)?;
     let runs = intervals_ms.iter().map(Some).chain([None]);
     for batch_ms in runs.cycle().take(3 * (intervals_ms.len() + 1)) {
         let meter = Meter::start()?;
         match batch_ms {
             Some(batch_ms) => pipeline(broker.bootstrap_servers(), events, *batch_ms)?,
-            None => bare(&mut config, events)?,
+            None => bare(broker.bootstrap_servers(), events)?,
         }
         let used = meter.used()?;
         println!(
@@ -58,7 +63,9 @@ fn pipeline(brokers: &str, events: usize, batch_ms: u64) -> Result<(), Failure> 
     await_records(&context.start()?, events as u64)
 }
 
-fn bare(config: &mut ClientConfig, events: usize) -> Result<(), Failure> {
+fn bare(brokers: &str, events: usize) -> Result<(), Failure> {
+    let mut config = ClientConfig::new();
+    config.set("bootstrap.servers", brokers);
     config.set("group.id", "bare").set("enable.auto.commit", "false").set("fetch.queue.backoff.ms", "5");
     let (consumer, mut partitions): (BaseConsumer, _) = (config.create()?, TopicPartitionList::new());
     (0..PARTITIONS).try_for_each(|number| partitions.add_partition_offset(TOPIC, number, Offset::Beginning))?;

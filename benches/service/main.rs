@@ -30,6 +30,9 @@ enum Workload {
         /// A client sends a request that fails after this many good ones.
         #[arg(long, default_value_t = usize::MAX)]
         bad_every: usize,
+        /// So many events wait in a topic meanwhile, and each takes half a millisecond.
+        #[arg(long)]
+        backlog: Option<usize>,
     },
     /// The same requests from one client to a cluster of so many tasks, and then its idle CPU time, with each of the intervals.
     Cluster { tasks: u32, batch_ms: Vec<u64> },
@@ -56,8 +59,10 @@ fn main() -> Result<(), Failure> {
     let filter = tracing_subscriber::EnvFilter::try_from_default_env().unwrap_or_else(|_| "off".into());
     tracing_subscriber::fmt().with_env_filter(filter).with_writer(std::io::stderr).init();
     match Workload::parse() {
-        Workload::Requests { clients, bad_every } => {
-            clients.into_iter().try_for_each(|clients| requests::run(clients, bad_every))
+        Workload::Requests { clients, bad_every, backlog } => {
+            let broker = backlog.map(backlog::broker_with).transpose()?;
+            let brokers = broker.as_ref().map(|broker| broker.bootstrap_servers());
+            clients.into_iter().try_for_each(|clients| requests::run(clients, bad_every, brokers))
         }
         Workload::Cluster { tasks, batch_ms } => cluster::run(tasks, &batch_ms),
         Workload::Idle { batch_ms, seconds, postgres } => idle(batch_ms, seconds, postgres),

@@ -4,8 +4,10 @@ use std::time::Instant;
 
 use millpond::prelude::*;
 use millpond::source::{Asker, requests};
+use nexmark::event::Event;
 use serde_json::json;
 
+use crate::backlog::TOPIC;
 use crate::{Failure, LIMIT, builder, place};
 
 const TIME: Duration = Duration::from_secs(4);
@@ -27,11 +29,19 @@ pub(crate) fn bank(payments: DStream<'_, (String, Payment)>, asker: &Asker<Payme
     balances.answer("payments", asker);
 }
 
-/// Each client sends a request that fails after `bad_every` good ones.
-pub(crate) fn run(clients: u64, bad_every: usize) -> Result<(), Failure> {
+/// Each client sends a request that fails after `bad_every` good ones. `backlog` names brokers with events.
+pub(crate) fn run(clients: u64, bad_every: usize, backlog: Option<&str>) -> Result<(), Failure> {
     let (place, (asker, source)) = (place()?, requests::<(u64, u64), u64>(minutes(60)));
     let context = builder(place.path(), 1000).open(|graph| {
         bank(graph.source("payments", source), &asker);
+        if let Some(brokers) = backlog {
+            let events = graph.source("events", KafkaSource::subscribe(brokers, [TOPIC]).json::<Event>());
+            let kinds = events.map(|event| {
+                std::thread::sleep(Duration::from_micros(500));
+                (matches!(event, Event::Bid(_)), 1_u64)
+            });
+            kinds.fold_state("kinds", 0, |sum, one| sum + one).sink("out", FileSink::json(place.path().join("out")));
+        }
         Ok(())
     })?;
     let (running, began) = (context.start()?, Instant::now());
@@ -52,11 +62,12 @@ pub(crate) fn run(clients: u64, bad_every: usize) -> Result<(), Failure> {
     let runtime = tokio::runtime::Builder::new_current_thread().build()?;
     let mut waits = runtime.block_on(futures_util::future::try_join_all((0..clients).map(client)))?.concat();
     let rate = (waits.len() as f64 / began.elapsed().as_secs_f64()).round();
+    let others = running.progress().records.saturating_sub(waits.len() as u64);
     waits.sort_unstable();
     let [median_us, p99_us] = [50, 99].map(|percent| waits.get(waits.len() * percent / 100));
     println!(
         "{}",
-        json!({ "clients": clients, "requests_per_second": rate, "median_us": median_us, "p99_us": p99_us })
+        json!({ "clients": clients, "requests_per_second": rate, "median_us": median_us, "p99_us": p99_us, "other_records": others })
     );
     Ok(running.stop_gracefully()?)
 }
