@@ -25,6 +25,7 @@ mod context;
 mod graph;
 mod handles;
 pub mod inspect;
+mod macros;
 mod observe;
 mod operators;
 mod protocol;

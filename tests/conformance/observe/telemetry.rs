@@ -175,7 +175,9 @@ fn compare_with_the_manual() {
             let rows = graph.source("rows", source(&queue_of(vec![vec![(1_u8, None::<u8>)]])));
             let echo = |key: u8| std::future::ready(Ok::<_, &str>(key));
             rows.clone().map_async("echo", crate::service::calls(), |row| row.0, echo).discard();
-            rows.clone().join_table(&rows.to_table("table")).sink("joined", collection.sink());
+            rows.clone()
+                .join_table(&rows.to_table("table"))
+                .sink("joined", millpond::sink::trailing(collection.sink()));
             let clicks = graph.source("clicks", source(&clicks));
             let clicks =
                 clicks.event_time("click-time", |at_ms| *at_ms, Watermarks::ascending()).map(|at_ms| ((), at_ms));

@@ -44,7 +44,8 @@ impl<'g, K: Key, V: Send + 'static> DStream<'g, (K, V)> {
             Ok(CollectionRdd { batch, tables, f: f.clone(), collection: PhantomData })
         });
         let sizes = KeyedState::<K, CollectionSize>::of(&**stream.operator().expect("it has state")).any.clone();
-        let tables = added.get_or_init(|| Tables::add(&stream.graph, sizes, Kind::of::<C>(), stream.slide_ms)).clone();
+        let tables =
+            added.get_or_init(|| Tables::declare(&stream.graph, sizes, Kind::of::<C>(), stream.slide_ms)).clone();
         stream.set_operator(tables.values.clone());
         forgets::<K>(
             &stream.graph,

@@ -118,7 +118,7 @@ pub(crate) struct Tables {
 
 impl Tables {
     /// Adds the tables that belong to some sizes.
-    pub(crate) fn add(graph: &Graph<'_>, sizes: Arc<AnyKeyed>, kind: Kind, bucket_ms: u64) -> Arc<Self> {
+    pub(crate) fn declare(graph: &Graph<'_>, sizes: Arc<AnyKeyed>, kind: Kind, bucket_ms: u64) -> Arc<Self> {
         let expiry = Stateful::schedule(format!("{}/expiry", sizes.name), "times");
         graph.add_operator(expiry.clone());
         let (lock, values) = (kind.register)(graph, &sizes.name, sizes.types.keys.clone());

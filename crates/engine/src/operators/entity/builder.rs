@@ -151,7 +151,7 @@ impl<'g, K: Key, E: Entity, R: Results> Entities<'g, K, E, R> {
             let full = graph.name(full, kind.stored, "", &stream.upstream);
             let sizes =
                 KeyedState::<K, CollectionSize>::add_rows_of(&graph, &full, kind.stored, values.types.keys.clone());
-            Tables::add(&graph, sizes.any.clone(), *kind, stream.slide_ms)
+            Tables::declare(&graph, sizes.any.clone(), *kind, stream.slide_ms)
         };
         let collections = added.get_or_init(|| fields.0.iter().zip(&names).map(add).collect());
         values.beside.get_or_init(|| collections.iter().map(|tables| tables.clone() as _).collect());

@@ -306,17 +306,17 @@ impl DStream<'_, Untyped> {
         self,
         name: &str,
         has_tombstones: bool,
-        sink: (Box<dyn Sink>, bool),
+        (sink, at_least_once): (Box<dyn Sink>, bool),
         encode: Box<EncodeChunk>,
     ) {
-        self.sink_boxed(name, (has_tombstones, None), sink, encode);
+        self.sink_boxed(name, (has_tombstones, None), (sink, at_least_once), encode);
     }
 
     fn sink_boxed(
         self,
         name: &str,
         (has_tombstones, trailing_limit_bytes): (bool, Option<u64>),
-        sink: (Box<dyn Sink>, bool),
+        (sink, at_least_once): (Box<dyn Sink>, bool),
         encode: Box<EncodeChunk>,
     ) {
         self.needs_complete_results();
@@ -326,10 +326,10 @@ impl DStream<'_, Untyped> {
         let (name, way, keep_values) = match trailing_limit_bytes.filter(|_| self.graph.lets_sinks_trail()) {
             Some(limit_bytes) => {
                 let trail = Trail::register(&self.graph, name, limit_bytes);
-                (self.graph.add_trailing_sink(name, sink, &self.upstream), Way::Trailing(trail), false)
+                (self.graph.add_trailing_sink(name, (sink, at_least_once), &self.upstream), Way::Trailing(trail), false)
             }
             None => {
-                let (name, number, keep_values) = self.graph.add_sink(name, sink, &self.upstream);
+                let (name, number, keep_values) = self.graph.add_sink(name, (sink, at_least_once), &self.upstream);
                 (name, Way::Direct(number), keep_values)
             }
         };
