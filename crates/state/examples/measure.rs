@@ -1,5 +1,5 @@
 //! Measures this crate alone: `cargo run --release -p millpond-state --example measure [touched|dirty|visit|large|beyond|erase]`.
-//! Prints what was asked for, or all.
+//! Prints what was asked for, or all but `erase`, which needs 25 GB of disk.
 
 use millpond_state::hash;
 use millpond_state::{
@@ -32,7 +32,7 @@ fn main() -> Result<()> {
     if runs("beyond") {
         beyond(&directory.path().join("beyond"))?;
     }
-    if runs("erase") {
+    if wanted.iter().any(|name| name == "erase") {
         erase(&directory.path().join("erase"))?;
     }
     Ok(())
@@ -384,7 +384,7 @@ fn beyond(directory: &Path) -> Result<()> {
     Ok(())
 }
 
-/// What a rewrite costs after one key of two million was removed, and after no change.
+/// What a rewrite costs after one key of 40 million was removed, and after no change.
 fn erase(directory: &Path) -> Result<()> {
     let snapshots = LocalSnapshotStore::open(&directory.join("snapshots"))?;
     let options = StoreOptions { is_rewritten: true, ..StoreOptions::default() };
@@ -407,7 +407,7 @@ fn erase(directory: &Path) -> Result<()> {
         store.evict();
         store.checkpoint(batch, &snapshots, Vec::new())
     };
-    (0..10).try_for_each(|part| batch(part * 200_000..(part + 1) * 200_000, false).map(drop))?;
+    (0..200).try_for_each(|part| batch(part * 200_000..(part + 1) * 200_000, false).map(drop))?;
     store.settle()?;
     let before = batch(0..1, true)?.bytes;
     for change in ["one removal", "no change"] {
