@@ -1,5 +1,5 @@
 //! Measures this crate alone: `cargo run --release -p millpond-state --example measure [touched|dirty|visit|large|beyond|erase]`.
-//! Prints what was asked for, or all but `erase`, which needs 25 GB of disk.
+//! Prints what was asked for, or all but `erase`, which needs 35 GB of disk.
 
 use millpond_state::hash;
 use millpond_state::{
