@@ -146,10 +146,9 @@ fn stopped(count: u32, pipeline: Pipeline) -> Application {
     old.write(1);
     until("the first clicks", || old.output::<(u64, u64, u64)>("numbered").len() as u64 == KEYS);
     others.into_iter().for_each(|others| others.stop_gracefully().unwrap());
-    let read = || last.tasks()[&(count - 1)].progress().records;
-    let before = read();
     old.write(2);
-    until("further clicks", || read() > before + KEYS / PARTITIONS);
+    // A count of records would include what the others have sent in their last batches.
+    until("further clicks", || old.output::<(u64, u64, u64)>("numbered").len() as u64 > KEYS);
     last.stop_gracefully().unwrap();
     old
 }

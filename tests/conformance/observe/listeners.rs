@@ -189,7 +189,7 @@ fn r4_a_failed_output_operation_is_in_the_info_of_its_batch() {
     assert_eq!(failed.time, time(2));
     let reasons = failed.failure_reasons();
     assert_eq!(reasons.keys().copied().collect::<Vec<_>>(), [1]);
-    assert!(reasons[&1].contains("two is too many") && reasons[&1].contains("`broken`"), "{reasons:?}");
+    assert!(reasons[&1].contains("two is too many") && reasons[&1].starts_with("operator `in.map`"), "{reasons:?}");
     assert_eq!(&*failed.output_operations[1].name, "broken");
     assert!(failed.failure.as_deref().is_some_and(|reason| reason.contains("two is too many")), "{failed:?}");
     assert_eq!(running.batches().counts().failed, 1);
