@@ -106,7 +106,9 @@ impl Repeated {
         let failures = Arc::<OnceLock<_>>::default();
         let late = failures.clone();
         let ids = DStream::new(graph.clone(), source.clone(), Upstream::source(source.clone()), move |run| {
-            Ok(Rdd::of_partitions(run.env.clone(), vec![[failed(&late, run)?, arrivals(run)?.to_vec()].concat()]))
+            let mut all = failed(&late, run)?;
+            all.extend_from_slice(&arrivals(run)?);
+            Ok(Rdd::of_partitions(run.env.clone(), vec![all]))
         });
         graph.with_program(|parts| parts.state.companions.push((source.to_string(), IDS.into())));
         let repetitions = ids.in_scope(scope).map_with_clock(
