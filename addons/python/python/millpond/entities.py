@@ -9,7 +9,7 @@ from typing import TYPE_CHECKING, Any, Self, overload
 
 from millpond import _millpond, _states, _types
 from millpond._collecting import KINDS, first_checks
-from millpond._functions import checked, copies_of
+from millpond._functions import add_migration, checked, copies_of
 from millpond._plan import Node, Plan
 from millpond._types import Duration, epoch_ms, milliseconds
 from millpond.collections import Collection
@@ -145,9 +145,7 @@ class Entities[E: Entity]:
         """Sets the version of the value, like `DStream.schema`, or that of the values in the collection `of`."""
         if of not in (None, *self._layout.collections):
             raise ValueError(f"{self._name!r} has no collection {of!r}. It has {list(self._layout.collections)}")
-        argument = "migrations" if of is None else f"migrations.{of}"
-        steps = dict(self._arguments.get(argument, [])) | {version: checked(migrate, "schema")}
-        self._arguments[argument] = sorted(steps.items())
+        add_migration(self._arguments, version, migrate, "migrations" if of is None else f"migrations.{of}")
         return self
 
     def initial_state(self, values: Mapping[Any, Any]) -> Self:
