@@ -76,7 +76,9 @@ fn each_task_looks_up_all_rows_and_any_process_reads_a_whole_entity_also_after_a
         [2, 3].map(|count| ClusterStorage { count, ..ClusterStorage::new(MemoryTasks::new(), MemoryFiles::new()) });
     let outs = [Collection::new(), Collection::new()];
     let start = |round: usize, tasks: Range<u32>| {
-        let builder = StreamingContext::builder(&format!("shop-{round}")).batch_interval(milliseconds(50)).threads(2);
+        let builder = StreamingContext::builder(&format!("shop-{round}")).threads(1);
+        // All tasks compute every batch. If they cannot keep up, each of the shuffles in a row delays a sale by many seconds.
+        let builder = builder.batch_interval(milliseconds(250));
         let builder = builder.directory(place.path().join(format!("{round}-{}", tasks.start)));
         let builder = builder.cluster(ClusterStorage { only: Some(tasks.clone()), ..storages[round].clone() });
         let (builder, shop) = (builder.peers("127.0.0.1:0", "a token for the tests"), shop.clone());
