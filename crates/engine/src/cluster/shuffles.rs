@@ -54,6 +54,12 @@ pub(super) fn open_task(
     parts.shuffles.first_names.clone_from(&routes.first_names);
     routes.translate(settings, parts);
     check_steps(cluster, application, &routes, parts, &directory.path().join(TRANSFER))?;
+    if routes.with_other_steps(parts).next().is_some() {
+        for task in tasks() {
+            let planned = TaskHistory::read_recent(&*task.log)?.end().map(|(planned, _)| planned);
+            parts.shuffles.drained_until = parts.shuffles.drained_until.max(planned.unwrap_or_default());
+        }
+    }
     let is_gone = |name: &&String| parts.graph.sources.iter().all(|source| **source.name() != ***name);
     for name in routes.shuffles.iter().filter(is_gone) {
         if settings.removed.contains(name) {

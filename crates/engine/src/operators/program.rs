@@ -81,6 +81,8 @@ pub(crate) struct ShuffleParts {
     pub(crate) receiver: Option<Arc<Shuffles>>,
     /// The largest number of shuffles on the way of a record.
     pub(crate) hops: usize,
+    /// The newest batch that a task may have computed with other steps around a shuffle.
+    pub(crate) drained_until: millpond_connector::time::BatchTime,
 }
 
 /// What deals with the world outside of sources and sinks: requests, calls and subscriptions.

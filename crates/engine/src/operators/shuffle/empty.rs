@@ -62,7 +62,7 @@ impl Program {
         if self.graph.batch_needs.sees_empty && (drains || has_groups) {
             let (shuffles, causes) = (shuffles.clone(), causes.clone());
             let look = move |run: &Arc<BatchRun>| {
-                let is_empty = (drains || run.is_missed) && causes.are_absent(run)?;
+                let is_empty = causes.are_absent(run)?;
                 run.once(shuffles.is_empty, || Ok(is_empty)).map(drop)
             };
             self.graph.before_outputs.insert(0, each_batch(&"shuffles".into(), look));

@@ -22,7 +22,7 @@ pub(crate) enum Kind {
     Plain,
     /// A result of a batch without input, in a drain. It is only for a program that has these steps around the shuffle.
     Drained(u64),
-    /// A result of a missed batch without input, outside of a drain.
+    /// A result of a batch whose input was missed or withheld, outside of a drain.
     Missed,
     /// Hashes of the ids of the requests that the batch has passed on. Like the next kind, it reaches no operator.
     Ids,

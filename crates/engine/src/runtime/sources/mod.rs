@@ -49,6 +49,8 @@ pub(crate) struct Inputs {
     pub(crate) catch_up: catch_up::CatchUp,
     /// Only shuffles are read.
     drains: bool,
+    /// That holds for the batches up to this one. A result over all tasks would lack those that had other steps then.
+    drains_until: BatchTime,
     /// Blocks in the log that are in no plan.
     pub(crate) unplanned: Arc<Unplanned>,
     /// A plan that could not be completed or logged.
@@ -148,6 +150,7 @@ impl Inputs {
             sources,
             catch_up,
             drains: settings.drains,
+            drains_until: if settings.drains { BatchTime::NEVER } else { parts.shuffles.drained_until },
             unplanned: Arc::default(),
             begun: None,
             batch_interval: settings.batch_interval,
@@ -259,6 +262,7 @@ impl Inputs {
                 UnloggedPlan { extent, sources: BTreeMap::new(), tables: Vec::new(), elapsed_ms: None, span_ms: None }
             }
         };
+        self.drains = plan.extent.last <= self.drains_until;
         match self.ask_sources(&mut plan, limits, moment) {
             Ok(()) => Ok(plan),
             Err(error) => {
