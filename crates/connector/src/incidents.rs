@@ -43,7 +43,6 @@ kinds! {
     UnnotedLogEnd "unnoted_log_end" "Check the disk",
     ContestedKey "contested_key" "Check that the key is unique",
     LaggingShuffle "lagging_shuffle" "Use event time, or `gather` before the window",
-    DividedTransaction "divided_transaction" "Raise transaction_limit_bytes",
     MovedRowValue "moved_row_value" "Set REPLICA IDENTITY FULL for later updates, or use skip_columns",
     ResetModel "reset_model" "Filter extreme values",
 }

@@ -122,6 +122,7 @@ pub mod extend {
     pub use crate::operators::state::map_with_state::Interpreter;
     pub use crate::operators::state::update::ChunkUpdates;
     pub use crate::operators::state::updates::InterruptibleValues;
+    pub use crate::operators::tables::StreamOrigin;
     pub use crate::operators::tables::TableEdits;
     pub use crate::operators::tables::TableKeyForms;
     pub use crate::operators::tables::derived::DerivedTable;

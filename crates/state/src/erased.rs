@@ -183,6 +183,12 @@ impl AnyOperator {
         view.add(batch, changes.collect(), &self.shared);
     }
 
+    /// Keeps readers of the view from the database, which is about to get a part of a batch.
+    pub(crate) fn hide(&self, batch: u64) {
+        self.computed(batch);
+        self.view.iter().for_each(|view| view.hide(batch));
+    }
+
     /// Shows the state after a batch in the view.
     pub(crate) fn show(&self, batch: u64) {
         if let Some(view) = &self.view {

@@ -412,6 +412,18 @@ impl StateStore {
         Ok(())
     }
 
+    /// Moves the changes so far to the database in the middle of a batch, to free their memory. Call it with no task open, and with no
+    /// freeze or checkpoint under way. Served state is hidden until the batch is shown, and no earlier batch can be published.
+    ///
+    /// # Errors
+    /// As for [`freeze`](Self::freeze) and [`write_behind`](Self::write_behind).
+    pub fn write_ahead(&self, batch: u64, run: ParallelFor<'_>) -> Result<()> {
+        lock(&self.inner.operators).open.iter().for_each(|operator| operator.hide(batch));
+        self.write_behind(self.freeze(batch, run)?)?;
+        self.evict();
+        Ok(())
+    }
+
     /// Fails unless these changes are the next to be written.
     pub(crate) fn check_due(&self, frozen: &Frozen) -> Result<()> {
         let shared = &self.inner.shared;

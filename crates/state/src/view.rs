@@ -66,6 +66,14 @@ struct Hidden {
     lost: Option<(u64, u64)>,
 }
 
+impl Hidden {
+    fn lose(&mut self, batch: u64) {
+        let oldest = self.batches.front().map_or(batch, |changes| changes.batch);
+        self.lost = Some((self.lost.map_or(oldest, |(before, _)| before.min(oldest)), batch));
+        self.batches.clear();
+    }
+}
+
 pub(crate) struct View {
     tables: Box<[Mutex<Versions>]>,
     hidden: std::sync::Mutex<Hidden>,
@@ -121,10 +129,13 @@ impl View {
         hidden.batches.push_back(BatchChanges { batch, bytes, partitions });
         let waiting: usize = hidden.batches.iter().map(|changes| changes.bytes).sum();
         if are_lost || waiting as u64 > operator.shared.view_limit_bytes() {
-            let oldest = hidden.batches.front().map_or(batch, |changes| changes.batch);
-            hidden.lost = Some((hidden.lost.map_or(oldest, |(before, _)| before.min(oldest)), batch));
-            hidden.batches.clear();
+            hidden.lose(batch);
         }
+    }
+
+    /// Drops all changes that readers do not see yet. Readers see nothing once the database has them, until `batch` is shown.
+    pub(crate) fn hide(&self, batch: u64) {
+        lock(&self.hidden).lose(batch);
     }
 
     /// Shows the state after `batch` to readers.
@@ -136,6 +147,10 @@ impl View {
     /// Otherwise the database is about to contain them.
     fn include(&self, batch: u64, operator: &OperatorShared, shows: bool) {
         let mut reported = lock(&self.changing);
+        // The database has a part of a later batch.
+        if batch < self.stored.load(Ordering::SeqCst) {
+            return;
+        }
         let lost = || lock(&self.hidden).lost.filter(|(oldest, _)| *oldest <= batch);
         if let Some((_, newest)) = lost() {
             self.shown.store(0, Ordering::SeqCst);

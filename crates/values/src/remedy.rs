@@ -48,6 +48,7 @@ pub const LOCAL_TIMESTAMP: Term =
 pub const OBJECT_SINK: Term = Term("ObjectSink::text", "FileSink");
 pub const ON_THE_BUILDER: Term = Term("on the builder", "on the StreamingContext");
 pub const OWN_TOPIC_SETTING: Term = Term("own_topic_setting()", "own_topic_settings=");
+pub const SHARED: Term = Term("shared() on the sink", "shared=True in mirror()");
 pub const SKIP: Term = Term("(DataLoss::Skip)", "=\"skip\"");
 pub const SKIP_LOSS: Term = Term("on_data_loss(DataLoss::Skip)", "on_data_loss=\"skip\"");
 pub const SKIP_LOST_FILE: Term = Term("on_lost_file(DataLoss::Skip)", "on_lost_file=\"skip\"");

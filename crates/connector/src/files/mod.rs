@@ -86,6 +86,11 @@ pub trait FileStore: Send + Sync + 'static {
     /// Deletes a file. Succeeds if it does not exist. After a power failure the file may be back.
     fn delete(&self, path: &Path) -> Result<()>;
 
+    /// Deletes several files, with as few requests as the store allows. After an error, any of them may be left.
+    fn delete_all(&self, paths: &[&Path]) -> Result<()> {
+        paths.iter().try_for_each(|path| self.delete(path))
+    }
+
     /// Writes a whole file, unless the path is taken.
     ///
     /// # Errors

@@ -15,6 +15,8 @@ use crate::source::SourceEvents;
 #[derive(Clone)]
 pub(crate) struct IntakeContext {
     pub(crate) source: Arc<str>,
+    pub(crate) application: Arc<str>,
+    pub(crate) batch_interval: std::time::Duration,
     pub(crate) clock: Arc<dyn Clock>,
     pub(crate) log: BlockLog,
     pub(crate) events: SourceEvents,

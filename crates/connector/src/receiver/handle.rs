@@ -238,6 +238,16 @@ impl<T> ReceiverHandle<T> {
         }
     }
 
+    /// Returns the id of the application. In a cluster with several tasks, it is that of the task.
+    pub fn application(&self) -> &str {
+        &self.outside.application
+    }
+
+    /// Returns the batch interval of the context.
+    pub fn batch_interval(&self) -> Duration {
+        self.outside.batch_interval
+    }
+
     /// Says that the other system keeps new records for this receiver from now on. For connectors.
     pub fn report_subscribed(&self) {
         self.lifecycle.subscribed();

@@ -14,6 +14,7 @@ pub(crate) struct Limits {
     pub(crate) is_unfinished: Option<fn(&[u8]) -> bool>,
     /// The receiver has stored what its input had when this was last cleared. `None`: it cannot tell.
     pub(crate) is_loaded: Option<Arc<AtomicBool>>,
+    pub(crate) origin: Option<Arc<dyn crate::source::Origin>>,
     /// How long a start waits for the receiver to subscribe.
     pub(crate) subscription_wait: Duration,
 }
@@ -28,6 +29,7 @@ impl Default for Limits {
             max_rate: None,
             is_unfinished: None,
             is_loaded: None,
+            origin: None,
             subscription_wait: Duration::ZERO,
         }
     }

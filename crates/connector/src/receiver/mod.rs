@@ -414,6 +414,11 @@ impl<R: Receiver, T> ReceiverSource<R, T> {
         self.limit(|limits| limits.is_unfinished = Some(is_unfinished))
     }
 
+    /// Names the database whose changes the receiver reads, for connectors.
+    pub fn of_origin(self, origin: Arc<dyn crate::source::Origin>) -> Self {
+        self.limit(|limits| limits.origin = Some(origin))
+    }
+
     /// Makes joins wait until the receiver sets `flag`, and batches have what it has stored by then. For connectors.
     pub fn loaded_when(self, flag: Arc<AtomicBool>) -> Self {
         self.limit(|limits| limits.is_loaded = Some(flag))

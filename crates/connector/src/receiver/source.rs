@@ -7,8 +7,8 @@ use std::time::{Duration, Instant};
 use super::{Receiver, ReceiverSource, logger, partition};
 use crate::error::{Error, ErrorKind, Result};
 use crate::source::{
-    Admin, Backlog, FedRecord, Pacing, PartitionPosition, Plan, PlanRequest, Prefetch, Replay, Source, SourcePartition,
-    SourceStart, SourceStatus, Use,
+    Admin, Backlog, Capabilities, FedRecord, Origin, Pacing, PartitionPosition, Plan, PlanRequest, Prefetch, Replay,
+    Source, SourcePartition, SourceStart, SourceStatus, Use,
 };
 use crate::time::BatchTime;
 
@@ -30,6 +30,10 @@ impl<R: Receiver, T: Send + 'static> Source for ReceiverSource<R, T> {
 
     fn replay(&self) -> Replay {
         Replay::FromLog
+    }
+
+    fn capabilities(&self) -> Capabilities {
+        Capabilities { has_transactions: self.limits.is_unfinished.is_some(), ..Capabilities::default() }
     }
 
     fn start(&mut self, start: SourceStart) -> Result<()> {
@@ -139,6 +143,14 @@ impl<R: Receiver, T: Send + 'static> Pacing for ReceiverSource<R, T> {
 }
 
 impl<R: Receiver, T: Send + 'static> Admin for ReceiverSource<R, T> {
+    fn join_cluster(&mut self) {
+        self.expect_use(Use::RemoteLog);
+    }
+
+    fn origin(&self) -> Option<Arc<dyn Origin>> {
+        self.limits.origin.clone()
+    }
+
     fn lacks_table(&self, table: &str, positions: &[PartitionPosition]) -> bool {
         let lacks = |receiver: &R| positions.iter().all(|of| receiver.lacks_table(table, &of.position));
         self.receiver.as_ref().is_some_and(lacks)

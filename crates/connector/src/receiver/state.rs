@@ -113,6 +113,8 @@ impl State {
         self.rate = RateLimiter::new(self.limits.max_rate, start.clock.now_ms());
         self.outside = Some(IntakeContext {
             source: start.name.as_str().into(),
+            application: start.application.as_str().into(),
+            batch_interval: start.batch_interval,
             clock: Arc::clone(&start.clock),
             log: start.blocks.clone(),
             events: start.events.clone(),

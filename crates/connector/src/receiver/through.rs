@@ -39,6 +39,7 @@ pub struct Through<T, R = ()> {
     receiver: Mutex<Option<Box<dyn Relayed<Item = T>>>>,
     /// Takes pushes until the last clone is dropped, unless it could not start.
     channel: Option<Arc<Result<ChannelSource<T>>>>,
+    origin: Option<Arc<dyn crate::source::Origin>>,
     /// The program may leave the topic that it had before.
     accepts_change: bool,
     kind: PhantomData<fn() -> R>,
@@ -84,7 +85,7 @@ impl<R: Receiver, T: Send + 'static> ReceiverSource<R, T> {
     /// ```
     pub fn through(self, topic: impl Relay) -> Through<T, R> {
         let through = Through::new(Arc::new(topic), self.decoder.clone());
-        Through { receiver: Mutex::new(Some(Box::new(self))), ..through }
+        Through { origin: self.limits.origin.clone(), receiver: Mutex::new(Some(Box::new(self))), ..through }
     }
 }
 
@@ -183,6 +184,7 @@ impl<T, R> Through<T, R> {
             decoder,
             receiver: Mutex::default(),
             channel: None,
+            origin: None,
             accepts_change: false,
             kind: PhantomData,
         }
@@ -373,6 +375,10 @@ impl<T: Send + 'static, R: 'static> Pacing for Through<T, R> {
 }
 
 impl<T: Send + 'static, R: 'static> Admin for Through<T, R> {
+    fn origin(&self) -> Option<Arc<dyn crate::source::Origin>> {
+        self.origin.clone()
+    }
+
     fn needs(&self, application: &str) -> Result<Vec<crate::Need>> {
         Ok([
             self.reader().admin().needs(application)?,

@@ -1,7 +1,10 @@
-//! [`Mirror`]: sinks that keep a copy of a table.
+//! [`Mirror`] and [`MirrorAll`]: sinks that keep a copy of a table, or of all tables of a database.
+
+use std::sync::Arc;
 
 use super::{IntoSink, Records};
 use crate::error::Result;
+use crate::source::{Origin, OriginTable, TextRow};
 
 /// Encodes a key and its row. With `true`, that row was removed.
 pub type EncodeRow<K, R> = Box<dyn Fn(&K, &R, bool, &mut Records) -> Result<()> + Send + Sync>;
@@ -37,4 +40,34 @@ pub trait Mirror<K, R> {
     /// # Errors
     /// The settings do not allow it to replace rows.
     fn into_mirror(self) -> Result<(Self::Sink, EncodeRow<K, R>)>;
+
+    /// Learns that the rows are those of a table in a database, whose types a new copy should get. Default: does nothing.
+    fn copies(&mut self, _table: OriginTable) {}
+}
+
+/// What a batch has done to a row.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum RowChange {
+    /// The mirror has no row with its key.
+    Inserted,
+    /// It replaces the row with its key.
+    Updated,
+    /// It is the row that the mirror has to remove.
+    Removed,
+}
+
+/// Encodes a row, which follows the name of its table in the source.
+pub type EncodeTexts = Box<dyn Fn(&str, &TextRow, RowChange, &mut Records) -> Result<()> + Send + Sync>;
+
+/// A sink that keeps a table for each table of a database: the argument of `Tables::mirror`.
+#[diagnostic::on_unimplemented(note = "a mirror of all tables is a `PostgresSink`, `DeltaSink` or `IcebergSink`")]
+pub trait MirrorAll {
+    /// The sink.
+    type Sink: IntoSink;
+
+    /// Returns the sink and its encoder.
+    ///
+    /// # Errors
+    /// A setting is only for a single table.
+    fn into_mirror_of(self, origin: Arc<dyn Origin>) -> Result<(Self::Sink, EncodeTexts)>;
 }

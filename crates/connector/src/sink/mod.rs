@@ -15,7 +15,7 @@ mod trailing;
 pub use cursor::Cursor;
 pub use encode::{Encode, Encoded, EncodedSink, Json, KeyValue, KeyedJson, Text, ValueOnly};
 pub use format::{Binary, Format, is_option};
-pub use mirror::{EncodeRow, Mirror};
+pub use mirror::{EncodeRow, EncodeTexts, Mirror, MirrorAll, RowChange};
 pub use records::{RecordView, RecordWriter, Records};
 pub use trailing::{Trailing, trailing};
 

@@ -1,7 +1,10 @@
 //! [`Trailing`]: a sink that the pipeline does not wait for.
 
-use super::{EncodeRow, EncodedSink, IntoSink, Mirror, Sink};
+use std::sync::Arc;
+
+use super::{EncodeRow, EncodeTexts, EncodedSink, IntoSink, Mirror, MirrorAll, Sink};
 use crate::error::Result;
+use crate::source::{Origin, OriginTable};
 
 const DEFAULT_LIMIT_BYTES: u64 = 1 << 30;
 
@@ -64,6 +67,19 @@ impl<K, R, S: Mirror<K, R>> Mirror<K, R> for Trailing<S> {
 
     fn into_mirror(self) -> Result<(Self::Sink, EncodeRow<K, R>)> {
         let (sink, encode) = self.sink.into_mirror()?;
+        Ok((Trailing { sink, limit_bytes: self.limit_bytes }, encode))
+    }
+
+    fn copies(&mut self, table: OriginTable) {
+        self.sink.copies(table);
+    }
+}
+
+impl<S: MirrorAll> MirrorAll for Trailing<S> {
+    type Sink = Trailing<S::Sink>;
+
+    fn into_mirror_of(self, origin: Arc<dyn Origin>) -> Result<(Self::Sink, EncodeTexts)> {
+        let (sink, encode) = self.sink.into_mirror_of(origin)?;
         Ok((Trailing { sink, limit_bytes: self.limit_bytes }, encode))
     }
 }

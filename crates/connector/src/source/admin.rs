@@ -1,6 +1,8 @@
 //! What the engine asks of a source outside of the flow of batches.
 
-use super::{PartitionPosition, PassedOver, Plan, SeekTo};
+use std::sync::Arc;
+
+use super::{Origin, PartitionPosition, PassedOver, Plan, SeekTo};
 use crate::error::{Error, Result};
 
 /// Serves the checks before a start, changed programs, and commands such as `millpond seek`. Return it from
@@ -35,6 +37,11 @@ pub trait Admin {
     /// Returns whether a source of several tables has yet to copy this one after `positions`. A program may then add it.
     fn lacks_table(&self, _table: &str, _positions: &[PartitionPosition]) -> bool {
         false
+    }
+
+    /// Returns the database whose changes the source reads, if it can describe its tables.
+    fn origin(&self) -> Option<Arc<dyn Origin>> {
+        None
     }
 
     /// Returns whether a start without this plan would still find its records. A first plan may also fix where the source begins.

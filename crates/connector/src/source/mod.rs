@@ -16,6 +16,7 @@ mod events;
 mod inherit;
 #[expect(missing_docs, reason = "only Millpond's own crates use it")]
 pub mod lookup;
+mod origin;
 mod output;
 mod pacing;
 #[expect(missing_docs, reason = "only Millpond's own crates use it")]
@@ -43,6 +44,7 @@ pub use decode::{Decode, DecodeWith, Json, Raw, Utf8, WrongSetting};
 pub use events::{SourceEvent, SourceEvents};
 pub use inherit::FormerPositions;
 pub use inherit::by_partition;
+pub use origin::{ColumnDefinition, ColumnKind, ColumnValue, Origin, OriginTable, TableDefinition, TextRow};
 pub use output::{FedRecord, MalformedRecord, RecordId, RequestDigest, SourceOutput};
 pub use pacing::{Backlog, NextTime, Pacing, Prefetch, Use};
 pub use partitioned::{PartitionedLog, PartitionedSource};
@@ -108,6 +110,8 @@ pub struct Capabilities {
     pub relays_pushes: bool,
     /// How [`Source::divide`] divides the input.
     pub division: Division,
+    /// A plan has whole transactions, however large they are, so the engine may have to compute its batch in pieces.
+    pub has_transactions: bool,
 }
 
 /// Has the default methods of the optional traits.

@@ -100,6 +100,8 @@ pub enum Use<'a> {
     Aligned(u64),
     /// The program has `accept_changed_program()` for this start.
     AcceptedChange,
+    /// Each write to the log is a request to a store, so a receiver should make few.
+    RemoteLog,
 }
 
 /// A lower bound for the timestamps of a source's next records.

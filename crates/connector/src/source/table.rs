@@ -83,6 +83,8 @@ pub enum TableEdit<K, R> {
     },
     /// Removes all rows of generations below this one.
     RemoveOlder(u64),
+    /// Like `RemoveOlder`, for the rows whose keys are tuples that begin with this text. Only the differences of a table show it.
+    RemoveOlderOf(String, u64),
 }
 
 /// What happens to one row.

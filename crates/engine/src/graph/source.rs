@@ -243,6 +243,10 @@ impl AnySource {
         self.guarded(Place::SourceStart, |source| source.admin().seek(position, to))?
     }
 
+    pub(crate) fn origin(&self) -> Option<Arc<dyn millpond_connector::source::Origin>> {
+        self.ask(Place::SourcePlan, |source| source.admin().origin())
+    }
+
     pub(crate) fn lacks_table(&self, table: &str, positions: &[PartitionPosition]) -> bool {
         self.ask(Place::SourcePlan, |source| source.admin().lacks_table(table, positions))
     }

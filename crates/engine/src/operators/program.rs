@@ -70,6 +70,8 @@ pub(crate) struct TableParts {
     pub(crate) mirrors: Vec<Arc<str>>,
     /// The schema versions of the tables that have migrations.
     pub(crate) schemas: Vec<(Arc<str>, u32)>,
+    /// The sources whose plans have whole transactions.
+    pub(crate) transactional: Vec<(Arc<str>, crate::graph::source::FromSource)>,
 }
 
 #[derive(Default)]

@@ -126,6 +126,8 @@ pub(crate) struct Machine {
     pub(crate) quiet_until_ms: u64,
     /// Number of records that the pipeline manages in one batch.
     pub(crate) capacity: u64,
+    /// A plan with more blocks is computed in pieces, which write to the database. It waits for the checkpoint before it.
+    pub(crate) whole_blocks: usize,
     /// Received records wait for open calls, and batch time waits for them.
     pub(crate) is_held: bool,
     /// The batches up to this one share no commit, so that it shows which of them a sink refuses.
@@ -180,6 +182,7 @@ impl Machine {
             idle: idle::Idle::default(),
             quiet_until_ms: 0,
             capacity: u64::MAX,
+            whole_blocks: usize::MAX,
             is_held: false,
             singly_until: BatchTime::default(),
             owes_full: BatchTime::default(),
@@ -402,7 +405,8 @@ impl Machine {
         if self.computing.is_some() || self.freezing || hold || self.uncommitted.len() > may_wait {
             return None;
         }
-        let next = self.plans_after(self.computed).next()?.last;
+        let next = self.plans_after(self.computed).next();
+        let next = next.filter(|plan| plan.blocks <= self.whole_blocks || !self.is_checkpointing())?.last;
         // Before the final stop, only committed batches are recomputed.
         (self.phase != Phase::Closing || next <= self.committed).then_some(next).filter(|_| !self.postponed.holds(next))
     }
@@ -425,6 +429,10 @@ impl Machine {
         // No later freeze would make it full.
         let full = full || is_drained && batch == self.planned;
         due.then_some(Frozen { batch, full, writing: false })
+    }
+
+    pub(crate) fn is_checkpointing(&self) -> bool {
+        self.frozen.is_some()
     }
 
     fn is_full_owed(&self) -> bool {

@@ -14,6 +14,7 @@ use crate::compute::answers::Answers;
 use crate::compute::exec::Trial;
 use crate::compute::rdd::{Accusation, Probe, Skipped, Strand};
 use crate::operators::calls::Occasion;
+use crate::operators::tables::skips::READS;
 
 /// Maximum duration of the search for one record.
 pub(crate) const LIMIT: Duration = Duration::from_secs(300);
@@ -74,13 +75,22 @@ impl<'t> Search<'t> {
         }
     }
 
-    /// Searches the input. If what earlier batches have left is at fault, it also searches the calls that have become due, operator by operator.
+    /// Searches the input, and then the changes that the readers of tables get. If what earlier batches have left is at fault, it also
+    /// searches the calls that have become due, operator by operator.
     pub(crate) fn run(&mut self) -> Result<()> {
-        let of_input = self.search_input();
-        self.idle = self.trials.with_due_calls();
-        if of_input.is_ok() || !self.is_older || self.idle.is_empty() || self.at_most == 0 {
-            return of_input;
+        let mut all = self.trials.with_due_calls();
+        all.retain(|_| self.at_most > 0);
+        let readers = Vec::from_iter(all.iter().filter(|part| part.ends_with(READS)).cloned());
+        let has_others = readers.len() < all.len();
+        match self.search(readers) {
+            Err(_) if self.is_older && has_others => self.search(all),
+            outcome => outcome,
         }
+    }
+
+    /// Searches the input while these parts make no calls, and then each of them.
+    fn search(&mut self, parts: Vec<String>) -> Result<()> {
+        (self.idle, self.part) = (parts, None);
         self.found.clear();
         self.search_input()?;
         while !self.idle.is_empty() {

@@ -32,6 +32,8 @@ use crate::threads::aside::{at_low_priority, on_threads};
 const VERSION: u32 = 1;
 /// Number of requests at the same time.
 pub(super) const REQUESTS: usize = 8;
+/// Number of objects that one request deletes.
+const DELETED_TOGETHER: usize = 250;
 /// Maximum size of the description of a checkpoint.
 const LARGEST_DESCRIPTION_BYTES: u64 = 1 << 30;
 /// Bytes that are read or written at a time.
@@ -235,7 +237,8 @@ impl Checkpoints {
     }
 
     pub(crate) fn delete(&self, objects: &[&String]) -> Result<()> {
-        self.in_parallel(objects, &|object| self.store.delete(Path::new(object)))
+        let paths = Vec::from_iter(objects.iter().map(Path::new));
+        self.in_parallel(&Vec::from_iter(paths.chunks(DELETED_TOGETHER)), &|paths| self.store.delete_all(paths))
     }
 
     /// Calls a function for all elements, several at a time. Returns the first error.

@@ -176,7 +176,7 @@ impl Plans {
     }
 
     pub(crate) fn planned(&self) -> Vec<Planned> {
-        self.iter().map(|plan| Planned { first: plan.first, last: plan.last, records: plan.records() }).collect()
+        self.iter().map(Planned::of).collect()
     }
 
     /// Removes the plans after a batch, with their answers.

@@ -71,6 +71,8 @@ impl Probe {
 pub(crate) struct Screen {
     pub(crate) part: String,
     pub(crate) time: BatchTime,
+    /// The number that the first partition of a piece has in its batch.
+    pub(crate) first_partition: usize,
     pub(crate) skipped: Vec<Skipped>,
     pub(crate) probe: Option<Arc<Probe>>,
     /// Finds the records that pass the probe in any case.
@@ -92,7 +94,7 @@ pub(super) struct Screening<'s> {
 
 impl Screen {
     pub(super) fn begin(&self, partition: usize) -> Screening<'_> {
-        let strand = (self.part.clone(), self.time, partition);
+        let strand = (self.part.clone(), self.time, self.first_partition + partition);
         let limited = self.probe.as_ref().filter(|probe| !probe.traces);
         let limit = limited.map_or(u64::MAX, |probe| probe.limits.get(&strand).copied().unwrap_or(0));
         Screening { screen: self, strand, limit, next: 0, found: None }

@@ -56,7 +56,11 @@ struct Screening {
 
 impl DueCalls {
     pub(crate) fn new<K: Key>(graph: &Graph<'_>, operator: &Arc<str>) -> Self {
-        DueCalls { show_key: |key| json(&codec::decode::<K>(key).ok()?), ..Self::without_keys(graph, operator, "due") }
+        Self::of_kind::<K>(graph, operator, "due")
+    }
+
+    pub(crate) fn of_kind<K: Key>(graph: &Graph<'_>, operator: &Arc<str>, kind: &str) -> Self {
+        DueCalls { show_key: |key| json(&codec::decode::<K>(key).ok()?), ..Self::without_keys(graph, operator, kind) }
     }
 
     /// The dead letters show only values. A search tries the kinds of calls of an operator one after the other.
@@ -77,6 +81,7 @@ impl DueCalls {
 
     fn screen(&self, env: &RddEnv, partition: usize, recurs: bool) -> Result<Due> {
         let (skipped, occasion) = (self.outside.skipped(&self.part)?, self.outside.occasion());
+        let partition = partition + occasion.piece.as_ref().map_or(0, |piece| piece.number * env.partitions);
         let probe = occasion.probe.clone().filter(|_| occasion.probed.as_deref() == Some(&self.part));
         let probe = probe.or_else(|| occasion.idle.iter().any(|idle| **idle == *self.part).then(Arc::default));
         let screening = (probe.is_some() || !skipped.is_empty()).then(|| {

@@ -22,7 +22,7 @@ impl<'g> Graph<'g> {
     /// It covers a panic or an error of a decoder, a function or an encoder, except one of the kind `Retry`, and a record that a
     /// transactional sink refuses before its commit. Each record comes exactly once, with its origin and the error, and changes no state.
     /// If another sink has committed the batch already, the state stays, and the refused row itself comes with the next batch.
-    /// A timer, a timeout or a window that fails comes here in the same way, and so does all that an order leaves out.
+    /// A timer, a timeout, a window or a reader of a table that fails comes here in the same way, and so does all that an order leaves out.
     ///
     /// To find a record, the engine computes its batch about twenty more times. The context still stops if more than `at_most` records of
     /// a batch fail, for each interval in which they have arrived. For frequent failures, use
@@ -33,7 +33,9 @@ impl<'g> Graph<'g> {
             self.fail("dead_letters() is called twice. Use the first stream in both places");
         }
         DStream::new(self.clone(), "dead_letters".into(), Upstream::default(), move |run| {
-            let skipped = Skipped::all_in(&outside.occasion().answers)?.into_iter().filter(|_| !run.is_missed);
+            let occasion = outside.occasion();
+            let is_due = !run.is_missed && !occasion.is_partial();
+            let skipped = Skipped::all_in(&occasion.answers)?.into_iter().filter(|_| is_due);
             Ok(Rdd::of_partitions(run.env.clone(), vec![skipped.map(|skipped| skipped.record).collect()]))
         })
     }
@@ -114,6 +116,7 @@ impl CallBook {
         Ok((probe.is_some() || !skipped.is_empty()).then(|| Screen {
             part: part.into(),
             time,
+            first_partition: 0,
             skipped,
             probe,
             is_exempt: passing.map(|passing| Box::new(move |record: &_| passing.requests_of(record).is_empty()) as _),

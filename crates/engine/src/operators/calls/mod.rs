@@ -74,6 +74,24 @@ pub(crate) struct Occasion {
     pub(crate) to_skip: Vec<ToSkip>,
     /// The random id of this start.
     pub(crate) run: [u8; 16],
+    /// Set while a batch is computed in pieces.
+    pub(crate) piece: Option<Piece>,
+}
+
+/// The part of a source's input that is being computed.
+#[derive(Clone)]
+pub(crate) struct Piece {
+    pub(crate) source: usize,
+    pub(crate) number: usize,
+    pub(crate) partitions: std::ops::Range<usize>,
+    pub(crate) is_last: bool,
+}
+
+impl Occasion {
+    /// Returns whether a transaction is only partly computed, and the batch comes again with more of it.
+    pub(crate) fn is_partial(&self) -> bool {
+        self.piece.as_ref().is_some_and(|piece| !piece.is_last)
+    }
 }
 
 impl Occasion {

@@ -62,6 +62,9 @@ struct SourceNode {
     can_skip: bool,
 }
 
+/// Where the malformed records of a batch go, and which others are left out.
+type Sorting = (Option<Arc<Refused>>, Option<Screen>);
+
 impl SourceNode {
     fn rdd<T: Send + 'static>(&self, run: &Arc<BatchRun>) -> Result<AnyRdd> {
         let Some((input, _)) = partitions_of::<T>(&run.inputs[self.number]) else {
@@ -70,8 +73,9 @@ impl SourceNode {
                 format!("source `{}` was given input of another type", self.label),
             ));
         };
+        let ((refused, screen), range) = self.for_piece(run, input.len())?;
+        let input = &input[range];
         let partitions = if let Some(ids) = &self.repeated { ids.remove(run, input)? } else { input.to_vec() };
-        let (refused, screen) = self.refused_and_screen(run)?;
         let refuses_placeholders = !self.has_table.load(Ordering::Relaxed);
         Ok(Rdd::new(
             run.env.clone(),
@@ -80,7 +84,15 @@ impl SourceNode {
         .cast())
     }
 
-    fn refused_and_screen(&self, run: &BatchRun) -> Result<(Option<Arc<Refused>>, Option<Screen>)> {
+    /// Also returns which of the partitions are computed now.
+    fn for_piece(&self, run: &BatchRun, partitions: usize) -> Result<(Sorting, std::ops::Range<usize>)> {
+        let piece = self.outside.occasion().piece.clone().filter(|piece| piece.source == self.number);
+        let range = piece.map_or(0..partitions, |piece| piece.partitions.start..piece.partitions.end.min(partitions));
+        let (refused, screen) = self.refused_and_screen(run)?;
+        Ok(((refused, screen.map(|screen| Screen { first_partition: range.start, ..screen })), range))
+    }
+
+    fn refused_and_screen(&self, run: &BatchRun) -> Result<Sorting> {
         let refused = self.refused.get().map(|memo| run.once(*memo, || Ok(Arc::default()))).transpose()?;
         Ok((refused, self.outside.screen(&self.label, run.env.batch)?.filter(|_| self.can_skip)))
     }
@@ -130,7 +142,7 @@ impl<'g> Graph<'g> {
         parts: fn(&BatchRun, usize) -> Result<InputParts>,
     ) -> DStream<'g, Untyped> {
         let name = self.name_source(name, source.kind(), &source.identity());
-        let Capabilities { deduplicates_for, relays_pushes, division } = source.capabilities();
+        let Capabilities { deduplicates_for, relays_pushes, division, has_transactions } = source.capabilities();
         self.with_parts(|parts| parts.relayed.extend(relays_pushes.then_some(parts.sources.len())));
         let repeated = deduplicates_for.map(|retention| Arc::new(Repeated::new(self, &name, retention, ids)));
         self.with_program(|parts| parts.calls.ids.extend(repeated.clone().map(|ids| (name.clone(), ids))));
@@ -149,7 +161,11 @@ impl<'g> Graph<'g> {
             stream.obey_orders();
         }
         stream.lineage.sources.insert(number);
-        stream.source = Some(FromSource { number, division, parts });
+        let source = FromSource { number, division, parts };
+        stream.source = Some(source);
+        self.with_program(|parts| {
+            parts.tables.transactional.extend(has_transactions.then(|| (stream.label.clone(), source)))
+        });
         if division == Division::Keys {
             stream.scope = Scope::CoPartitioned;
         }

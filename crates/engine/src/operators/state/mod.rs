@@ -109,6 +109,8 @@ pub(crate) const ENTRIES: &str = "/entries";
 pub(crate) const FILLED: &str = "/filled";
 /// The same for the marks of another reader that was added to a table.
 pub(crate) const ADDED: &str = "/added";
+/// The same for the rows that a reader has, where it has skipped a change of its table.
+pub(crate) const SKIPPED: &str = "/skipped";
 /// The same for the times at which a table has lost keys.
 pub(crate) const REMOVALS: &str = "/removals";
 /// The same for the mark that a table has been loaded.
@@ -116,13 +118,13 @@ pub(crate) const LOADED: &str = "/loaded";
 
 /// Returns whether a stored operator only has notes, which nobody misses once the program does not open it.
 pub(crate) fn is_dispensable(stored: &str) -> bool {
-    [ADDED, REMOVALS, LOADED].iter().any(|notes| stored.ends_with(notes))
+    [ADDED, SKIPPED, REMOVALS, LOADED].iter().any(|notes| stored.ends_with(notes))
 }
 
 /// Returns whether a stored operator has rows for each partition, such as a schedule or panes, instead of a row for each key.
 pub(crate) fn is_by_partition(stored: &str) -> bool {
     stored.contains('/')
-        && ![keyed::TIMERS, PAGES, ENTRIES, FILLED, ADDED, REMOVALS, LOADED]
+        && ![keyed::TIMERS, PAGES, ENTRIES, FILLED, ADDED, SKIPPED, REMOVALS, LOADED]
             .iter()
             .any(|by_key| stored.ends_with(by_key))
 }

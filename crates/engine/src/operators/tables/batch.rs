@@ -53,6 +53,8 @@ impl<K: Key, R: Value> TableOperator<K, R> {
         run.once(self.memo, || {
             let truncations = Arc::<FoundTruncations>::default();
             let (found, forms, state) = (truncations.clone(), self.forms.clone(), self.state.operator()?);
+            let outdated = Arc::<Mutex<Outdated>>::default();
+            let found_parts = outdated.clone();
             forms.see_stored(state.stored_key_forms());
             let rows = self.edits.rdd(run)?.narrow(&self.name, move |chunk, out| {
                 let mut rows = Vec::with_capacity(chunk.len());
@@ -64,6 +66,10 @@ impl<K: Key, R: Value> TableOperator<K, R> {
                         }
                         // Generations never decrease, so the place of this edit within the batch does not matter.
                         TableEdit::RemoveOlder(generation) => found.add(generation, stamp.time_ms.unwrap_or(0)),
+                        TableEdit::RemoveOlderOf(part, generation) => {
+                            let prefix = KeyBytes::encode(&part)?;
+                            found_parts.lock().unwrap_or_else(PoisonError::into_inner).parts.push((prefix, generation));
+                        }
                     }
                 }
                 out(rows)
@@ -74,6 +80,7 @@ impl<K: Key, R: Value> TableOperator<K, R> {
                 patch: self.patch,
                 state,
                 truncations,
+                outdated,
                 times: self.times.clone(),
                 edited: filled(run.env.partitions, || Mutex::new(Edited::new())),
                 done: AtomicBool::new(false),
@@ -146,6 +153,25 @@ impl<R: Value> Edited<R> {
     }
 }
 
+/// The rows that a batch removes for their generation.
+#[derive(Clone, Default)]
+pub(super) struct Outdated {
+    oldest: u64,
+    /// The lowest generation that survives among the keys with each beginning.
+    parts: Vec<(KeyBytes, u64)>,
+}
+
+impl Outdated {
+    pub(super) fn has_any(&self) -> bool {
+        self.oldest > 0 || !self.parts.is_empty()
+    }
+
+    pub(super) fn has(&self, key: &[u8], generation: u64) -> bool {
+        generation < self.oldest
+            || self.parts.iter().any(|(prefix, oldest)| generation < *oldest && key.starts_with(prefix.as_bytes()))
+    }
+}
+
 /// The stage that collects the edits of a batch. It does not change the state.
 pub(super) struct TableBatch<K, R> {
     pub(super) name: Arc<str>,
@@ -153,6 +179,7 @@ pub(super) struct TableBatch<K, R> {
     patch: Patch<R>,
     state: Operator<Stored<R>>,
     truncations: Arc<FoundTruncations>,
+    outdated: Arc<Mutex<Outdated>>,
     pub(super) times: Arc<Times<R>>,
     edited: Vec<Mutex<Edited<R>>>,
     done: AtomicBool,
@@ -167,6 +194,10 @@ impl<K, R: Value> TableBatch<K, R> {
     /// Returns the lowest generation that survives the batch; 0 if all do.
     pub(super) fn oldest(&self) -> u64 {
         self.truncations.highest_generation()
+    }
+
+    pub(super) fn outdated(&self) -> Outdated {
+        Outdated { oldest: self.oldest(), ..self.outdated.lock().unwrap_or_else(PoisonError::into_inner).clone() }
     }
 
     pub(super) fn truncations(&self) -> Truncations {
@@ -251,12 +282,13 @@ impl<K: Key, R: Value> Stage for TableBatch<K, R> {
             edited.set(key, row.map(|row| Stored { row, generation }));
         }
         unit.check("valid_from", &self.name)?;
-        let Edited { rows, versions, .. } = &mut *edited;
+        let (Edited { rows, versions, .. }, outdated) = (&mut *edited, self.outdated());
         for (key, row) in rows {
             if let Some(gone_ms) = row.as_ref().and_then(|row| truncated_ms(&truncations, row.generation)) {
                 *row = None;
                 versions.extend(is_versioned.then(|| (gone_ms, key.clone(), Version::REMOVED)));
             }
+            row.take_if(|row| outdated.has(key.as_bytes(), row.generation));
         }
         Ok(())
     }
@@ -297,10 +329,10 @@ impl<K: Key, R: Value> Stage for Write<K, R> {
         for (slot, (_, row)) in edited.look_up(&mut state)?.into_iter().zip(edited.rows) {
             state.put(slot, row);
         }
-        let oldest = self.table.oldest();
-        if oldest > 0 {
+        let outdated = self.table.outdated();
+        if outdated.has_any() {
             state.visit_all(|visited| {
-                if visited.get().is_some_and(|stored| stored.generation < oldest) {
+                if visited.get().is_some_and(|stored| outdated.has(visited.key(), stored.generation)) {
                     visited.put(None);
                 }
                 Ok::<_, Error>(())

@@ -49,7 +49,7 @@ pub(super) fn to_tasks<'g, K: Key, R: Value>(
     name: &str,
 ) -> DStream<'g, Stamped<K, R>> {
     let route = |record: &Shuffled| match Wire::new().value(&record.value) {
-        Ok(TableEdit::<K, R>::RemoveOlder(_)) => Route::ToAll,
+        Ok(TableEdit::<K, R>::RemoveOlder(_) | TableEdit::RemoveOlderOf(..)) => Route::ToAll,
         _ => Route::ByShard,
     };
     send(edits, name, false, route).in_scope(Scope::WholeKeys)

@@ -9,6 +9,7 @@ use millpond_connector::error::Result;
 use millpond_connector::source::{PartitionPosition, Use};
 use millpond_state::{StateStore, hash};
 
+use super::skips::Skips;
 use crate::compute::rdd::{Rdd, RddEnv};
 use crate::graph::fingerprint::{Fingerprint, of_view};
 use crate::graph::run::BatchRun;
@@ -34,6 +35,8 @@ pub(crate) struct Fill {
     pub(crate) stream: Arc<str>,
     /// Set if the stream has a reader with a name.
     marks: OnceLock<Arc<Stateful<()>>>,
+    /// Set for the differences of a table.
+    pub(super) skips: OnceLock<Arc<Skips>>,
     is_new: AtomicBool,
     outside: Arc<CallBook>,
     memo: usize,
@@ -47,7 +50,8 @@ impl Fill {
     fn of<T>(table: &DStream<'_, T>, name: &str) -> Arc<Self> {
         let (graph, slide_ms) = (&table.graph, table.slide_ms);
         let (stream, outside, memo) = (Arc::from(name), graph.outside(), graph.next_memo());
-        let fill = Arc::new(Fill { stream, marks: OnceLock::new(), is_new: AtomicBool::new(false), outside, memo });
+        let (marks, skips, is_new) = Default::default();
+        let fill = Arc::new(Fill { stream, marks, skips, is_new, outside, memo });
         let own = fill.clone();
         let mark = each_batch(&table.label, move |run| match own.marks.get() {
             Some(marks) if run.env.is_slide(slide_ms) && own.share(run)? == Share::All => set_marks(marks, &run.env),
@@ -189,6 +193,10 @@ impl Program {
             };
             let number = readers.iter().filter(|other| **other == reader).count();
             fill.marks.get_or_init(|| Stateful::new::<u8>(format!("{reader}/{number}{ADDED}").into(), "marks"));
+            if let Some(skips) = fill.skips.get() {
+                skips.name_after(&format!("{reader}/{number}"));
+                self.state.operators.push(skips.clone());
+            }
             readers.push(reader);
             self.state.operators.push(fill);
         }

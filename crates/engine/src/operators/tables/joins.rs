@@ -107,7 +107,7 @@ impl<'g, K: Key, R: Value> MaterializedTable<'g, K, R> {
     /// Returns the same table without its slide, as one side of a join.
     fn in_each_batch(&self, join: &str, side: &str) -> Self {
         let place = self.place.clone().named(&format!("{join}.{side}"), "").without_slide();
-        MaterializedTable { place, operator: self.operator.clone(), ..*self }
+        MaterializedTable { place, operator: self.operator.clone(), origin: self.origin.clone(), ..*self }
     }
 }
 

@@ -2,15 +2,16 @@
 
 use std::sync::atomic::Ordering;
 
-use super::MaterializedTable;
+use super::{Difference, MaterializedTable};
 use crate::compute::rdd::{Key, Value};
 use crate::graph::Graph;
 use crate::graph::scope::Scope;
 use crate::graph::stream::DStream;
 use crate::operators::tables::TableEdits;
 use crate::operators::tables::versioned::RankedTable;
-use millpond_connector::sink::Mirror;
-use millpond_connector::source::{KeyedChange, Source, TableEdit};
+use millpond_connector::error::Result;
+use millpond_connector::sink::{IntoSink, Mirror, Records};
+use millpond_connector::source::{KeyedChange, OriginTable, Source, TableEdit};
 
 impl<'g> Graph<'g> {
     /// Reads a source, and keeps the newest row of each key as the state `NAME.table`. A tombstone removes its row. Outside of a
@@ -72,8 +73,9 @@ impl<'g, K: Key, R: Value> MaterializedTable<'g, K, R> {
     }
 
     /// Keeps a copy of the table in Postgres, in a compacted topic, or in a Delta or Iceberg table, exactly once. A new mirror gets
-    /// the existing rows first.
-    pub fn mirror(&self, name: &str, sink: impl Mirror<K, R>) {
+    /// the existing rows first. It refuses a target that cannot become a copy, unless the sink is `shared`.
+    pub fn mirror(&self, name: &str, mut sink: impl Mirror<K, R>) {
+        self.origin().into_iter().for_each(|table| sink.copies(table));
         match sink.into_mirror() {
             Err(error) => self.place.graph.fail(format!("mirror `{name}`: {error}")),
             Ok((sink, encode)) => self.mirrored(name).replacing().sink_encoded(
@@ -89,6 +91,27 @@ impl<'g, K: Key, R: Value> MaterializedTable<'g, K, R> {
 /// Methods of `MaterializedTable` for extensions.
 #[easy_ext::ext(MirroredTable)]
 impl<'g, K: Key, R: Value> MaterializedTable<'g, K, R> {
+    /// Returns the table in a database whose rows it has, if any.
+    pub fn origin(&self) -> Option<OriginTable> {
+        self.origin.clone()
+    }
+
+    /// Like `mirror`, for an encoder that needs the rows before and after each change.
+    pub fn mirror_differences(
+        &self,
+        name: &str,
+        sink: impl IntoSink,
+        encode: impl Fn(&K, &Difference<R>, &mut Records) -> Result<()> + Send + Sync + 'static,
+    ) {
+        self.place.graph.with_program(|parts| parts.tables.mirrors.push(name.into()));
+        self.differences().replacing().sink_encoded(
+            name,
+            sink,
+            |(key, difference)| serde_json::to_value((key, &difference.after)),
+            move |(key, difference), _, out| encode(key, difference, out),
+        );
+    }
+
     /// Returns the records of a mirror: each new row, and each removed one with `true`.
     pub fn mirrored(&self, sink: &str) -> DStream<'g, (K, (R, bool))> {
         self.place.graph.with_program(|parts| parts.tables.mirrors.push(sink.into()));

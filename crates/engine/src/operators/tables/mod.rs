@@ -4,7 +4,7 @@
 //! - `batch` collects the edits of a batch, and writes them to the state after all outputs
 //! - `times` says since when a row is valid, and `versioned` offers that to joins
 //! - `joins` makes a table of two others, `derived` of one, and `groups` of its groups, with `sums`
-//! - `fills` gives a new reader the existing rows
+//! - `fills` gives a new reader the existing rows, and `skips` lets one leave out a change that fails
 //! - `readers` computes differences and joins from the state and the collected edits, and `look_ups` single rows
 
 mod batch;
@@ -18,6 +18,7 @@ pub(crate) mod loads;
 mod look_ups;
 pub(crate) mod once;
 mod readers;
+pub(crate) mod skips;
 mod sums;
 mod times;
 pub(crate) mod versioned;
@@ -38,18 +39,19 @@ pub use self::look_ups::Lookup;
 pub(crate) use self::look_ups::{Offered, OpenTable};
 pub(crate) use self::readers::count_unmatched;
 use self::readers::{Differences, Joined};
+use self::skips::Skips;
 pub use self::sums::Summand;
 use self::times::Times;
 pub(crate) use self::times::Version;
 pub(crate) use self::versioned::{CompleteUntil, History};
 pub use self::versioned::{LatestRows, RowsForEvents, VersionedTable};
 use super::state::{Part, Stateful, Types, WindowValues};
-use crate::compute::rdd::{Compute, Key, Rdd, Value, shuffle};
+use crate::compute::rdd::{Compute, Key, Rdd, RddEnv, Value, shuffle};
 use crate::graph::fingerprint::TABLE;
 use crate::graph::part_info::PartInfo;
 use crate::graph::scope::Scope;
 use crate::graph::stream::DStream;
-use millpond_connector::source::TableChange;
+use millpond_connector::source::{Origin, OriginTable, TableChange};
 
 /// The newest version of each row, by primary key. [`DStream::as_table`] creates it.
 pub struct MaterializedTable<'g, K, R: Value> {
@@ -60,6 +62,8 @@ pub struct MaterializedTable<'g, K, R: Value> {
     number: usize,
     /// Its source orders the changes, and can remove all rows.
     has_generations: bool,
+    /// Set if it has the rows of a table in a database.
+    origin: Option<OriginTable>,
 }
 
 /// A row before and after a batch. The two always differ.
@@ -117,12 +121,24 @@ impl<'g, K: Key, R: Value> MaterializedTable<'g, K, R> {
 
     /// Notes that the table copies one of a source, with its name there if the source has several. The source decides the types of the
     /// keys, and a new copy replaces all rows.
-    pub fn in_source(self, name: Option<String>) -> Self {
+    pub fn in_source(mut self, name: Option<String>) -> Self {
+        let table = name.clone().filter(|name| !name.is_empty());
+        self.origin = self.place.origin().map(|origin| OriginTable { origin, table });
         self.place.graph.with_program(|parts| {
             parts.tables.joins[self.number].in_source = name;
             parts.graph.take_keys_of_any_type(&parts.tables.joins[self.number].name);
         });
         self
+    }
+}
+
+/// Methods of `DStream` for extensions.
+#[easy_ext::ext(StreamOrigin)]
+impl<T> DStream<'_, T> {
+    /// Returns the database of the stream's source, if it has a single one that reads changes.
+    pub fn origin(&self) -> Option<Arc<dyn Origin>> {
+        let source = self.lineage.sources.first().filter(|_| self.lineage.sources.len() == 1)?;
+        self.graph.with_parts(|parts| parts.sources.get(*source)?.origin())
     }
 }
 
@@ -169,7 +185,13 @@ impl<'g, K: Key, R: Value> MaterializedTable<'g, K, R> {
         let upstream = edits.as_upstream().operator(name.clone());
         let mut place = DStream::new(graph, name, upstream, |run| Ok(Rdd::nothing(run.env.clone())));
         place.set_operator(state);
-        MaterializedTable { place: place.in_scope(Scope::WholeKeys), operator, number, has_generations: true }
+        MaterializedTable {
+            place: place.in_scope(Scope::WholeKeys),
+            operator,
+            number,
+            has_generations: true,
+            origin: None,
+        }
     }
 
     /// Returns the rows that each batch has changed, once per key and in no particular order.
@@ -185,14 +207,22 @@ impl<'g, K: Key, R: Value> MaterializedTable<'g, K, R> {
     /// # }
     /// ```
     pub fn differences(&self) -> DStream<'g, (K, Difference<R>)> {
-        self.reader("differences", Differences).0
+        let skips = Skips::new::<K>(&self.place.graph, &self.operator.name);
+        let own = skips.clone();
+        let (stream, fill) = self.reader("differences", move |table, wants_all, env| Differences {
+            table,
+            wants_all,
+            skips: Some((own.clone(), env.clone())),
+        });
+        fill.skips.get_or_init(|| skips);
+        stream
     }
 
     /// Returns a stream whose new readers get the existing rows. The flag of `read` asks for those.
     fn reader<T: Send + 'static, C: Compute<T> + 'static>(
         &self,
         what: &str,
-        read: fn(Arc<TableBatch<K, R>>, bool) -> C,
+        read: impl Fn(Arc<TableBatch<K, R>>, bool, &Arc<RddEnv>) -> C + Send + Sync + 'static,
     ) -> (DStream<'g, T>, Arc<Fill>) {
         let (operator, fill) = (self.operator.clone(), Fill::register(&self.place));
         let (own, upstream) = (fill.clone(), self.place.as_upstream().operator(fill.stream.clone()));
@@ -200,7 +230,7 @@ impl<'g, K: Key, R: Value> MaterializedTable<'g, K, R> {
             DStream::new(self.place.graph(), format!("{}.{what}", self.place.label).into(), upstream, move |run| {
                 Ok(match own.share(run)? {
                     Share::Nothing => Rdd::nothing(run.env.clone()),
-                    share => Rdd::new(run.env.clone(), read(operator.batch(run)?, share == Share::All)),
+                    share => Rdd::new(run.env.clone(), read(operator.batch(run)?, share == Share::All, &run.env)),
                 })
             });
         (stream.in_scope(Scope::WholeKeys), fill)
@@ -210,7 +240,10 @@ impl<'g, K: Key, R: Value> MaterializedTable<'g, K, R> {
     fn differences_or_all(&self, wants_all: joins::IsFirst) -> DStream<'g, (K, Difference<R>)> {
         let (operator, label) = (self.operator.clone(), format!("{}.differences", self.place.label));
         let stream = DStream::new(self.place.graph(), label.into(), self.place.as_upstream(), move |run| {
-            Ok(Rdd::new(run.env.clone(), Differences(operator.batch(run)?, wants_all(run)?)))
+            Ok(Rdd::new(
+                run.env.clone(),
+                Differences { table: operator.batch(run)?, wants_all: wants_all(run)?, skips: None },
+            ))
         });
         stream.in_scope(Scope::WholeKeys)
     }

@@ -4,9 +4,10 @@ use std::sync::Arc;
 
 use super::Difference;
 use super::batch::TableBatch;
+use super::skips::Skips;
 use super::times::{Version, truncated_ms};
 use crate::compute::exec::{Stage, Task};
-use crate::compute::rdd::{Bucket, Compute, Feed, Key, KeyedExchange, Out, Value, in_chunks};
+use crate::compute::rdd::{Bucket, Compute, Feed, Key, KeyedExchange, Out, RddEnv, Value, in_chunks};
 use crate::operators::state::look_up;
 use millpond_connector::codec;
 use millpond_connector::error::{Error, Result};
@@ -17,27 +18,34 @@ use millpond_state::prefetch_heap;
 /// How many edits ahead a row is prefetched.
 const ROWS_AHEAD: usize = 4;
 
-/// With the flag, the table counts as empty before the batch.
-pub(super) struct Differences<K, R>(pub(super) Arc<TableBatch<K, R>>, pub(super) bool);
+pub(super) struct Differences<K, R> {
+    pub(super) table: Arc<TableBatch<K, R>>,
+    /// The table counts as empty before the batch.
+    pub(super) wants_all: bool,
+    pub(super) skips: Option<(Arc<Skips>, Arc<RddEnv>)>,
+}
 
 impl<K: Key, R: Value> Compute<(K, Difference<R>)> for Differences<K, R> {
     fn feed(&self) -> Feed<'_> {
-        Feed::Own(self.0.tasks())
+        Feed::Own(self.table.tasks())
     }
 
     fn dependencies(&self) -> Vec<Arc<dyn Stage>> {
-        vec![self.0.clone()]
+        vec![self.table.clone()]
     }
 
     fn compute(&self, partition: usize, task: &Task, out: &mut Out<'_, (K, Difference<R>)>) -> Result<()> {
-        task.enter(&self.0.name);
-        let (edited, mut state) = self.0.lock(partition);
+        task.enter(&self.table.name);
+        let (edited, mut state) = self.table.lock(partition);
         let mut chunk = Vec::new();
+        let mut screen = self.skips.as_ref().map_or(Ok(None), |(skips, env)| skips.begin::<R>(env, partition))?;
         let mut emit = |key: &[u8], before: Option<&R>, after: Option<&R>| -> Result<()> {
-            chunk.push((codec::decode(key)?, Difference { before: before.cloned(), after: after.cloned() }));
+            let passed = screen.as_mut().map(|screen| screen.pass(key, before, after)).transpose()?;
+            let Some(before) = passed.unwrap_or_else(|| Some(before.cloned())) else { return Ok(()) };
+            chunk.push((codec::decode(key)?, Difference { before, after: after.cloned() }));
             if chunk.len() == chunk_len::<(K, Difference<R>)>() {
                 out(std::mem::take(&mut chunk))?;
-                task.enter(&self.0.name);
+                task.enter(&self.table.name);
             }
             Ok(())
         };
@@ -46,8 +54,8 @@ impl<K: Key, R: Value> Compute<(K, Difference<R>)> for Differences<K, R> {
         for (position, (&slot, (key, after))) in slots.iter().zip(&edited.rows).enumerate() {
             state.prefetch_after(&slots, position);
             edited.rows.get(position + ROWS_AHEAD).into_iter().for_each(prefetch_heap);
-            let [before, after] =
-                [state.get(slot).filter(|_| !self.1), after.as_ref()].map(|stored| stored.map(|stored| &stored.row));
+            let [before, after] = [state.get(slot).filter(|_| !self.wants_all), after.as_ref()]
+                .map(|stored| stored.map(|stored| &stored.row));
             bytes.clear();
             before.iter().try_for_each(|row| rows.encode_stable(*row, &mut bytes))?;
             let middle = bytes.len();
@@ -56,15 +64,18 @@ impl<K: Key, R: Value> Compute<(K, Difference<R>)> for Differences<K, R> {
                 emit(key.as_bytes(), before, after)?;
             }
         }
-        let oldest = self.0.oldest();
-        if oldest > 0 || self.1 {
+        let outdated = self.table.outdated();
+        if outdated.has_any() || self.wants_all {
             state.visit_all(|visited| match visited.get().filter(|_| !edited.contains(visited.key())) {
-                Some(stored) if stored.generation < oldest && self.1 => Ok(()),
-                Some(stored) if stored.generation < oldest => emit(visited.key(), Some(&stored.row), None),
-                Some(stored) if self.1 => emit(visited.key(), None, Some(&stored.row)),
+                Some(stored) if outdated.has(visited.key(), stored.generation) => match self.wants_all {
+                    true => Ok(()),
+                    false => emit(visited.key(), Some(&stored.row), None),
+                },
+                Some(stored) if self.wants_all => emit(visited.key(), None, Some(&stored.row)),
                 _ => Ok(()),
             })?;
         }
+        screen.map_or(Ok(()), |screen| screen.finish(partition, task))?;
         if chunk.is_empty() { Ok(()) } else { out(chunk) }
     }
 

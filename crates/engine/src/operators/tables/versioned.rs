@@ -132,7 +132,8 @@ impl<'g, K: Key, R: Value> MaterializedTable<'g, K, R> {
             table.of_streams.extend(&records.lineage.sources);
             table.is_joined_by_time = true;
         });
-        let ((mut versions, fill), outside) = (self.reader("versions", Versions), self.place.graph.outside());
+        let ((mut versions, fill), outside) =
+            (self.reader("versions", |table, wants_all, _| Versions(table, wants_all)), self.place.graph.outside());
         // A later join holds back the records, and not the rows that they have found here.
         versions.lineage.sources.clear();
         let complete_until = Box::new(move |run: &BatchRun| {

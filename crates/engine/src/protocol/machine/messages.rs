@@ -31,6 +31,15 @@ pub(crate) struct Planned {
     pub(crate) first: BatchTime,
     pub(crate) last: BatchTime,
     pub(crate) records: u64,
+    /// The largest number of blocks that it has from one source.
+    pub(crate) blocks: usize,
+}
+
+impl Planned {
+    pub(crate) fn of(plan: &millpond_connector::log::BatchPlan) -> Self {
+        let blocks = plan.sources.iter().map(|source| source.plan.blocks.len()).max().unwrap_or(0);
+        Planned { first: plan.first, last: plan.last, records: plan.records(), blocks }
+    }
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]

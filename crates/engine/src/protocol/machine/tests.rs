@@ -30,7 +30,7 @@ fn machine(checkpoint_every: u64) -> Machine {
 }
 
 fn planned(ms: u64) -> Event {
-    Event::Planned { plan: Planned { first: T(ms), last: T(ms), records: 1 }, waiting: false }
+    Event::Planned { plan: Planned { first: T(ms), last: T(ms), records: 1, blocks: 0 }, waiting: false }
 }
 
 fn computed(ms: u64) -> Event {
@@ -55,7 +55,8 @@ fn nothing_is_computed_before_its_plan_is_durable() {
 
 #[test]
 fn the_first_commits_after_a_crash_under_load_have_the_processors_to_themselves() {
-    let plans = (1..=5).map(|batch| Planned { first: T(batch * 1000), last: T(batch * 1000), records: 1000 });
+    let plans =
+        (1..=5).map(|batch| Planned { first: T(batch * 1000), last: T(batch * 1000), records: 1000, blocks: 0 });
     let mut machine = Machine::new(schedule(10), T(0), T(0), plans);
     assert_eq!(machine.handle(Event::Tick(0)), [Command::Compute { batch: T(1000) }]);
     for ms in [1000, 2000, 3000] {
@@ -79,7 +80,7 @@ fn h18_missed_batches_are_offered_as_one_stretch_and_planned_one_by_one_while_th
     assert_eq!(machine.handle(Event::Tick(5000)), [Command::Plan { time: T(1000), until: T(5000) }]);
     let commands = machine.handle(planned(1000));
     assert!(commands.contains(&Command::Plan { time: T(2000), until: T(5000) }), "{commands:?}");
-    let stretch = Planned { first: T(2000), last: T(5000), records: 0 };
+    let stretch = Planned { first: T(2000), last: T(5000), records: 0, blocks: 0 };
     assert_eq!(machine.handle(Event::Planned { plan: stretch, waiting: false }), []);
     // How many missed batches the next plan may cover is only known once these are computed.
     assert_eq!(machine.next_due_ms(), None);
@@ -261,8 +262,12 @@ fn a_graceful_stop_with_nothing_to_do_ends_at_once() {
 
 #[test]
 fn a_clock_that_is_set_back_does_not_plan_a_batch_twice() {
-    let mut machine =
-        Machine::new(schedule(10), T(2000), T(2000), [Planned { first: T(3000), last: T(3000), records: 0 }]);
+    let mut machine = Machine::new(
+        schedule(10),
+        T(2000),
+        T(2000),
+        [Planned { first: T(3000), last: T(3000), records: 0, blocks: 0 }],
+    );
     assert_eq!(machine.next_due_ms(), Some(4000));
     let commands = machine.handle(Event::Tick(2500));
     assert_eq!(commands, [Command::Compute { batch: T(3000) }]);
@@ -317,7 +322,7 @@ impl World {
                 Command::Plan { time, until } => {
                     let records = u64::from(time.as_ms() % 3000 != 0);
                     let last = if records == 0 { until } else { time };
-                    let plan = Planned { first: time, last, records };
+                    let plan = Planned { first: time, last, records, blocks: 0 };
                     assert!(self.log.last().is_none_or(|before| before.last < plan.first), "planned twice");
                     self.log.push(plan);
                     self.tell(Event::Planned { plan, waiting: false });

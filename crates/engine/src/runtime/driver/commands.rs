@@ -96,7 +96,7 @@ impl Driver {
         self.bound_orders(plan.last);
         self.turn.planned(plan.records(), || self.inputs.backlog_records(), self.clock.now());
         self.reporting.planned(&plan, self.clock.now_ms());
-        let planned = Planned { first: plan.first, last: plan.last, records: plan.records() };
+        let planned = Planned::of(&plan);
         tracing::debug!(batch = %planned.last, records = planned.records, "planned");
         self.journal.push(plan, logged);
         // The last batch of a backlog ends its interval, and with it the windows that are due.
@@ -126,10 +126,15 @@ impl Driver {
         let is_range = times.first < times.last && !legacy.batches.computes_all_missed;
         // An outcome may be logged for any batch of the range.
         let may_skip = self.idleness.may_skip && is_range && self.answers(batch).0.is_empty();
+        // An order names a record of the whole batch.
+        let pieces = self.inputs.pieces(plan).filter(|_| !self.admin.has_orders() && plan.earlier.is_none());
+        let is_undone_in_place = !is_trial && !is_fixed && pieces.is_none();
         Ok(Job {
             incarnation,
             records: plan.records(),
-            requests: if is_trial || is_fixed { Vec::new() } else { self.calls.requests_in(plan) },
+            requests: if is_undone_in_place { self.calls.requests_in(plan) } else { Vec::new() },
+            pieces,
+            has_database: is_trial || !self.machine.is_checkpointing(),
             store,
             times,
             elapsed_ms,

@@ -230,6 +230,7 @@ impl Driver {
         while let Some(event) = events.pop_front() {
             let has_recovered = matches!(event, Event::Recovered { .. });
             (self.machine.capacity, self.machine.quiet_until_ms) = (self.inputs.capacity(), self.quiet_until_ms());
+            self.machine.whole_blocks = self.inputs.division.blocks();
             if has_recovered {
                 self.erasure.recovered();
             }

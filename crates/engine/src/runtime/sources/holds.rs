@@ -69,7 +69,7 @@ impl Holds {
         self.tables.iter().filter(move |(table, _)| table.of_streams.contains(&source))
     }
 
-    fn depend_on(&self, sources: &BTreeSet<usize>, other: usize) -> bool {
+    pub(super) fn depend_on(&self, sources: &BTreeSet<usize>, other: usize) -> bool {
         let mut tables = sources.iter().flat_map(|source| self.awaited_by(*source));
         sources.contains(&other) || tables.any(|(table, _)| self.depend_on(&table.of_rows, other))
     }

@@ -28,6 +28,7 @@ use crate::protocol::missed::{Extent, Missed};
 use crate::protocol::pacing::capacity::Capacity;
 use crate::protocol::pacing::ramp::{PROVEN_RECORDS, Ramp};
 use crate::protocol::settings::Settings;
+use crate::runtime::state::pieces::{Division, Pieces};
 use crate::storage::plans::Plans;
 use millpond_connector::clock::Clock;
 use millpond_connector::error::{Error, ErrorKind, Result};
@@ -47,6 +48,7 @@ pub(crate) struct Inputs {
     holds: Holds,
     pub(crate) deadlines: deadlines::Deadlines,
     pub(crate) catch_up: catch_up::CatchUp,
+    pub(crate) division: Division,
     /// Only shuffles are read.
     drains: bool,
     /// That holds for the batches up to this one. A result over all tasks would lack those that had other steps then.
@@ -133,6 +135,7 @@ impl Inputs {
         saved_records: u64,
     ) -> Self {
         let catch_up = catch_up::CatchUp::of(parts, settings.batch_interval);
+        let division = Division::of(parts, settings.limits.batch());
         let mut sources = std::mem::take(&mut parts.graph.sources);
         for source in &mut sources {
             settings.align_ms.into_iter().for_each(|limit_ms| source.expect_use(Use::Aligned(limit_ms)));
@@ -149,6 +152,7 @@ impl Inputs {
             deadlines: deadlines::Deadlines::new(std::mem::take(&mut parts.state.timed_inputs), settings.interval_ms()),
             sources,
             catch_up,
+            division,
             drains: settings.drains,
             drains_until: if settings.drains { BatchTime::NEVER } else { parts.shuffles.drained_until },
             unplanned: Arc::default(),
@@ -345,6 +349,14 @@ impl Inputs {
             source.plan.blocks.iter().for_each(|block| self.unplanned.remove(*block));
             *positions = Some(source.plan.positions.clone());
         }
+    }
+
+    /// Returns how the batch of a plan is divided, if it is.
+    pub(crate) fn pieces(&self, plan: &BatchPlan) -> Option<Pieces> {
+        let number = |name: &str| self.sources.iter().position(|source| **source.name() == *name);
+        self.division.pieces(plan, |source, other| {
+            number(other).is_some_and(|other| other != source && self.holds.depend_on(&[source].into(), other))
+        })
     }
 
     /// Returns the inputs of a planned batch, and inputs without records.

@@ -4,6 +4,7 @@
 pub(crate) mod accumulator_totals;
 pub(crate) mod checkpoint_writer;
 mod failed_requests;
+pub(crate) mod pieces;
 pub(crate) mod questions;
 mod rewrite;
 pub(crate) mod workers;

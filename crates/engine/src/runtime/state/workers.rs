@@ -8,6 +8,7 @@ use crossbeam_channel::Sender;
 use millpond_connector::incidents::{Counted, Incidents};
 use millpond_state::{Frozen, StateStore};
 
+use super::pieces::Pieces;
 use super::questions::Reading;
 use crate::compute::exec::{Accumulator, Executor, Pool, Reported, TaskReports, Trial, accumulator};
 use crate::compute::rdd::{PERSIST_MEMORY_BYTES, RddEnv, Storage};
@@ -71,6 +72,9 @@ pub(crate) struct Job {
     pub(crate) may_skip: bool,
     /// Removed keys leave the schedules of timers before it begins.
     pub(crate) sweeps: bool,
+    pub(crate) pieces: Option<Pieces>,
+    /// No checkpoint is under way, so pieces may write to the database.
+    pub(crate) has_database: bool,
     /// A reader may have seen its results.
     pub(crate) is_fixed: bool,
     pub(crate) legacy: Arc<millpond_connector::Legacy>,
@@ -140,7 +144,7 @@ pub(crate) struct BatchRunner {
     joins: Vec<JoinedKeys>,
     pub(super) outside: Arc<CallBook>,
     pub(super) after_commit: Vec<Arc<dyn AfterCommit>>,
-    executor: Arc<Executor>,
+    pub(super) executor: Arc<Executor>,
     zero: BatchTime,
     is_divided: bool,
     interval_ms: u64,
@@ -254,7 +258,7 @@ impl BatchRunner {
         }
         // Each batch of the range reads the previous one's changes, so they must stay in memory. The range was
         // planned because they fitted, but the memory limit may have been lowered since.
-        store.hold_changes(self.is_several(*times));
+        store.hold_changes(self.is_several(*times) || job.pieces.is_some() && !job.has_database);
         let attempt = |trial| {
             log_changes();
             self.attempt(&job, targets.clone(), listener_clock, trial)
@@ -293,6 +297,7 @@ impl BatchRunner {
         trial: Option<Trial>,
     ) -> Attempt {
         let (outputs, times, reports) = (BatchOutputs { targets }, job.times, &self.executor.reports);
+        self.outside.occasion().piece = None;
         reports.inherited.begin_batch(job.legacy.clone());
         self.accumulators.iter().for_each(Accumulator::begin_batch);
         reports.on_failure(trial, &self.hidden);
@@ -305,6 +310,7 @@ impl BatchRunner {
             let listener_clock = listener_clock.map(|listener_clock| (listener_clock, times.last));
             caught(|| {
                 self.compute_missed(times, job.may_skip, &job.empty, &outputs)?;
+                self.compute_pieces(job, times.last, &outputs)?;
                 self.compute_one(times.last, job.inputs.clone(), Some(job.elapsed_ms), &outputs, listener_clock)
             })?;
             // A replay cannot be refused, so only new batches are checked.
@@ -356,7 +362,7 @@ impl BatchRunner {
         self.every_batch && times.first < times.last
     }
 
-    fn env(&self, batch: BatchTime) -> RddEnv {
+    pub(super) fn env(&self, batch: BatchTime) -> RddEnv {
         RddEnv {
             executor: self.executor.clone(),
             batch,
@@ -376,7 +382,7 @@ impl BatchRunner {
         self.schedules.iter().map(due_ms).fold(u64::MAX, u64::min)
     }
 
-    fn compute_one(
+    pub(super) fn compute_one(
         &self,
         batch: BatchTime,
         inputs: Vec<Input>,

@@ -40,6 +40,9 @@ pub(crate) fn clock_name(operator: &str, is_missed: bool) -> String {
 /// its clock.
 pub(super) fn passed_ms(outside: &CallBook, operator: &AnyKeyed, env: &RddEnv) -> Option<u64> {
     let occasion = outside.occasion();
+    if occasion.is_partial() {
+        return Some(0);
+    }
     let name = clock_name(&operator.name, env.batch < occasion.batch);
     let planned = occasion.tables.iter().find(|(known, _)| *known == name).map(|(_, ms)| env.batch.as_ms().min(*ms));
     planned.or(operator.expects_deadlines.get().is_none().then_some(0))

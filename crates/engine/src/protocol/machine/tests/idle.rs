@@ -52,7 +52,7 @@ impl Driver {
             "{left_out_ms} is left out despite {quiet_ms}"
         );
         let records = u64::from(std::mem::take(&mut self.has_input));
-        let plan = Planned { first: time, last: if records == 0 { until } else { time }, records };
+        let plan = Planned { first: time, last: if records == 0 { until } else { time }, records, blocks: 0 };
         self.log.push(plan);
         Event::Planned { plan, waiting: false }
     }

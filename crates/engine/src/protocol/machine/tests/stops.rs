@@ -47,7 +47,7 @@ fn a_stop_with_a_backlog_is_at_most_one_interval_ahead_of_the_clock() {
             && times.len() < 3
         {
             times.push(time.as_ms());
-            event = Event::Planned { plan: Planned { first: time, last: time, records: 1 }, waiting: true };
+            event = Event::Planned { plan: Planned { blocks: 0, first: time, last: time, records: 1 }, waiting: true };
         }
         (times, machine.stop_due_ms())
     };
