@@ -122,3 +122,45 @@ fn decimals_json_values_and_skipped_fields_are_columns() {
     let row = query_files(&format!("SELECT amounts[1], details, refunded, secret = '{secret}' FROM {files}")).unwrap();
     assert_eq!(row, "0.100000000000000000\t\"7\"\tFalse\tNone\n");
 }
+
+#[test]
+fn a_source_reads_the_files_of_another_program() {
+    #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+    struct Sale {
+        id: u64,
+        price: rust_decimal::Decimal,
+        at: chrono::DateTime<chrono::Utc>,
+        tags: Vec<Option<String>>,
+        year: u16,
+    }
+
+    let directory = TempDir::new().unwrap();
+    let (input, output) = (directory.path().join("in"), directory.path().join("out"));
+    let rows = "SELECT n AS id, 12345678901234567.89 AS price, timestamptz '2026-05-06 07:08:09.5Z' AS \"at\", ['a', NULL] AS tags, \
+        2025 + n % 2 AS year, 'nan'::double AS unread FROM range(3000) t(n)";
+    query_files(&format!("COPY ({rows}) TO '{}' (FORMAT parquet, PARTITION_BY year)", input.display())).unwrap();
+    let mut found = Vec::new();
+    let builder = StreamingContext::builder("sales").directory(directory.path().join("pond"));
+    let context = builder.batch_interval(Duration::from_millis(20)).open(|graph| {
+        graph.source("in", FileSource::directory(&input).parquet::<Sale>()).sink("out", FileSink::json(&output));
+        Ok(())
+    });
+    let running = context.unwrap().start().unwrap();
+    let has_all = || {
+        running.await_termination_for(Duration::from_millis(100)).unwrap();
+        let batches = std::fs::read_dir(&output)
+            .unwrap()
+            .flatten()
+            .filter(|one| one.file_name().to_string_lossy().starts_with("batch-"));
+        let parts = batches.flat_map(|batch| std::fs::read_dir(batch.path()).unwrap().flatten());
+        let parts = parts.filter(|part| part.file_name().to_string_lossy().starts_with("part-"));
+        let text: String = parts.map(|part| std::fs::read_to_string(part.path()).unwrap()).collect();
+        found = Vec::from_iter(text.lines().map(|line| serde_json::from_str::<Sale>(line).unwrap()));
+        Ok((found.len() >= 3000).then_some(()))
+    };
+    wait_until(LIMIT, "all rows", has_all).unwrap();
+    found.sort_by_key(|sale| sale.id);
+    let (price, at) = ("12345678901234567.89".parse().unwrap(), "2026-05-06T07:08:09.5Z".parse().unwrap());
+    let sale = |id| Sale { id, price, at, tags: vec![Some("a".into()), None], year: 2025 + id as u16 % 2 };
+    assert_eq!(found, Vec::from_iter((0..3000).map(sale)));
+}

@@ -22,6 +22,7 @@ mod gaps;
 mod meanings;
 mod records;
 mod types;
+pub mod vectors;
 
 use std::sync::Arc;
 
@@ -40,7 +41,7 @@ pub use encoder::Encoder;
 pub use fields::check_fields;
 use flat::FlatBuilder;
 pub use millpond_values::{
-    cells::{Time, TimeKind},
+    cells::{self, Time, TimeKind},
     walk::names::Meaning,
 };
 

@@ -29,5 +29,7 @@ pub mod extend {
     pub use crate::file_sink::FileSinkStaging;
     pub use crate::file_source::FileSourceBytes;
     pub use crate::file_source::formats::FileSourceRows;
+    pub use crate::file_source::formats::FileSourceUnpacked;
     pub use crate::file_source::marked::FileSourceMarked;
+    pub use crate::formats::Unpack;
 }

@@ -15,7 +15,7 @@ use object_store::path::Path as Key;
 use object_store::{GetOptions, GetRange, ObjectMeta, ObjectStoreExt, PutMode, PutOptions, PutPayload};
 
 use crate::location::Location;
-use crate::requests::Requests;
+use crate::requests::{Requests, repeated};
 use crate::urls::without_secrets;
 
 /// Maximum size of an object, which is written with a single request.
@@ -56,6 +56,8 @@ pub struct ObjectFiles {
 struct Opened {
     location: Location,
     requests: Requests,
+    /// It is reached by HTTP, where a request can get lost.
+    is_cloud: bool,
 }
 
 impl ObjectFiles {
@@ -86,10 +88,9 @@ impl ObjectFiles {
             return Ok(Arc::clone(opened));
         }
         let requests = Requests::start()?;
-        let entered = requests.enter();
-        let location = Location::open(&self.url, &self.settings)?;
-        drop(entered);
-        Ok(Arc::clone(opened.insert(Arc::new(Opened { location, requests }))))
+        let location = Location::open(&self.url, &self.settings, &requests)?;
+        let is_cloud = !self.url.starts_with("file://") && !self.url.starts_with("hdfs://");
+        Ok(Arc::clone(opened.insert(Arc::new(Opened { location, requests, is_cloud }))))
     }
 
     /// Returns the same objects over a client of its own, whose requests can be cancelled.
@@ -157,7 +158,8 @@ impl ObjectFiles {
     pub(crate) fn overwrite(&self, path: &str, content: String) -> Result<()> {
         let (opened, name) = (self.opened()?, self.name(Path::new(path)));
         let key = opened.key(&name, &self.folder.join(path))?;
-        opened.requests.run(&format!("cannot write {name}"), opened.location.store.put(&key, content.into())).map(drop)
+        let put = || opened.location.store.put(&key, content.clone().into());
+        opened.request(&format!("cannot write {name}"), content.len(), put).map(drop)
     }
 
     /// Returns the paths of the objects in a folder whose names sort after `name`, in any order.
@@ -166,7 +168,7 @@ impl ObjectFiles {
         let (opened, below) = (self.opened()?, self.folder.join(folder));
         let (prefix, offset) = (opened.key(&self.url, &below)?, opened.key(&self.url, &below.join(name))?);
         let (what, mut paths) = (format!("cannot list {}", self.name(Path::new(folder))), Vec::new());
-        let mut listing = opened.location.store.list_with_offset(Some(&prefix), &offset);
+        let mut listing = opened.list(&what, || opened.location.store.list_with_offset(Some(&prefix), &offset))?;
         while let Some(meta) = opened.requests.run(&what, async { listing.next().await.transpose() })? {
             paths.extend(meta.location.as_ref().strip_prefix(prefix.as_ref()).map(|rest| format!("{folder}{rest}")));
         }
@@ -185,6 +187,8 @@ impl fmt::Debug for ObjectFiles {
     }
 }
 
+type Listing = BoxStream<'static, object_store::Result<ObjectMeta>>;
+
 impl Opened {
     fn key(&self, name: &str, path: &Path) -> Result<Key> {
         let path = path.to_string_lossy();
@@ -193,9 +197,30 @@ impl Opened {
         Key::parse(key).map_err(|error| crate::requests::failed(name, error.into()))
     }
 
+    /// Waits for a request that sends this many bytes, and that may arrive twice.
+    fn request<T, F>(&self, what: &str, bytes: usize, request: impl Fn() -> F) -> Result<T>
+    where
+        F: Future<Output = object_store::Result<T>>,
+    {
+        if self.is_cloud {
+            self.requests.run(what, repeated(bytes, request))
+        } else {
+            self.requests.run(what, request())
+        }
+    }
+
+    /// Waits for the first page of a listing.
+    fn list(&self, what: &str, list: impl Fn() -> Listing) -> Result<Listing> {
+        self.request(what, 0, || async {
+            let mut listing = list().fuse();
+            let first = listing.next().await.transpose()?;
+            Ok(futures_util::stream::iter(first.map(Ok)).chain(listing).boxed())
+        })
+    }
+
     /// Returns size and version of an object; `None` if it does not exist.
     fn look(&self, name: &str, key: &Key) -> Result<Option<ObjectMeta>> {
-        self.requests.run(&format!("cannot look at {name}"), found(self.location.store.head(key)))
+        self.request(&format!("cannot look at {name}"), 0, || found(self.location.store.head(key)))
     }
 }
 
@@ -224,7 +249,7 @@ impl FileStore for ObjectFiles {
         let opened = self.opened()?;
         let prefix = &opened.key(&self.url, &self.folder)?;
         let (what, mut files) = (format!("cannot list {}", self.root.display()), Vec::new());
-        let mut listing = opened.location.store.list(Some(prefix));
+        let mut listing = opened.list(&what, || opened.location.store.list(Some(prefix)))?;
         // Each step has its own limit: there can be many pages.
         while let Some(meta) = opened.requests.run(&what, async { listing.next().await.transpose() })? {
             let Some(parts) = meta.location.prefix_match(prefix) else { continue };
@@ -244,7 +269,7 @@ impl FileStore for ObjectFiles {
         let what = format!("cannot read {name}");
         let read = |range: Range<u64>| {
             let options = GetOptions { range: Some(GetRange::Bounded(range)), ..GetOptions::default() };
-            opened.requests.run(&what, found(opened.location.store.get_opts(&key, options)))
+            opened.request(&what, 0, || found(opened.location.store.get_opts(&key, options.clone())))
         };
         // Stores refuse a range without bytes.
         let outcome = if range.is_empty() { Err(Error::new(ErrorKind::Retry, "")) } else { read(range.clone()) };
@@ -271,8 +296,23 @@ impl FileStore for ObjectFiles {
     fn delete(&self, path: &Path) -> Result<()> {
         let (opened, name) = (self.opened()?, self.name(path));
         let key = opened.key(&name, &self.folder.join(path))?;
-        let request = found(opened.location.store.delete(&key));
-        opened.requests.run(&format!("cannot delete {name}"), request).map(drop)
+        opened.request(&format!("cannot delete {name}"), 0, || found(opened.location.store.delete(&key))).map(drop)
+    }
+
+    fn delete_all(&self, paths: &[&Path]) -> Result<()> {
+        let (opened, Some(first)) = (self.opened()?, paths.first()) else { return Ok(()) };
+        let keys = paths
+            .iter()
+            .map(|path| opened.key(&self.name(path), &self.folder.join(path)))
+            .collect::<Result<Vec<_>>>()?;
+        opened.request(&format!("cannot delete {}", self.name(first)), 0, || async {
+            let mut deleted =
+                opened.location.store.delete_stream(futures_util::stream::iter(keys.clone()).map(Ok).boxed());
+            while let Some(outcome) = deleted.next().await {
+                found(async { outcome }).await?;
+            }
+            Ok(())
+        })
     }
 }
 
@@ -328,17 +368,16 @@ impl FileWriter for ObjectWriter {
     fn finish(self: Box<Self>) -> Result<Finished> {
         let (what, opened) = (format!("cannot write {}", self.name), &self.opened);
         for _ in 0..PUT_TRIES {
-            let content: PutPayload = self.content.iter().cloned().collect();
-            let put = opened.location.store.put_opts(&self.key, content, PutOptions::from(PutMode::Create));
-            let created = async {
-                match put.await {
+            let created = || async {
+                let content: PutPayload = self.content.iter().cloned().collect();
+                match opened.location.store.put_opts(&self.key, content, PutOptions::from(PutMode::Create)).await {
                     Err(object_store::Error::AlreadyExists { .. } | object_store::Error::Precondition { .. }) => {
                         Ok(false)
                     }
                     outcome => outcome.map(|_| true),
                 }
             };
-            if opened.requests.run(&what, created)? {
+            if opened.request(&what, self.size, created)? {
                 return Ok(Finished::Created);
             }
             if opened.look(&self.name, &self.key)?.is_some() {

@@ -27,6 +27,8 @@ mod settings;
 mod shape;
 mod shipper;
 mod sink;
+#[cfg(feature = "parquet")]
+mod source;
 #[cfg(feature = "tables")]
 mod table;
 mod urls;
@@ -40,12 +42,12 @@ pub use sink::ObjectSink;
 #[cfg(feature = "tables")]
 pub use table::sink::TableSink;
 #[cfg(feature = "parquet")]
-pub use {self::parquet::Parquet, millpond_columns::FieldType, shape::ColumnType};
+pub use {self::parquet::Parquet, millpond_columns::FieldType, shape::ColumnType, source::ParquetFiles};
 
 /// What add-ons and language bindings need, and programs do not. It may change in any release.
 pub mod extend {
-    #[cfg(feature = "parquet")]
-    pub use crate::sink::parquet::ObjectSinkEnums;
     #[cfg(feature = "tables")]
     pub use crate::table::sink::TableSinkEnums;
+    #[cfg(feature = "parquet")]
+    pub use crate::{sink::parquet::ObjectSinkEnums, source::parquet_row, source::unpack_parquet};
 }

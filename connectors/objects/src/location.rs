@@ -6,7 +6,7 @@ use millpond_connector::{Error, ErrorKind, Result};
 use object_store::ObjectStore;
 use object_store::path::Path;
 
-use crate::requests::failed;
+use crate::requests::{Requests, failed};
 #[cfg(any(feature = "s3", feature = "gcs", feature = "azure"))]
 use crate::settings::environment;
 use crate::urls::{HIDDEN, split};
@@ -28,12 +28,12 @@ fn resolve(path: &std::path::Path) -> std::io::Result<std::path::PathBuf> {
 }
 
 impl Location {
-    /// Connects to nothing yet.
+    /// Connects only to ask S3 for the region of a bucket.
     #[cfg_attr(
         not(any(feature = "s3", feature = "gcs", feature = "azure", feature = "hdfs")),
         allow(unused, reason = "every store is refused")
     )]
-    pub(crate) fn open(url: &str, settings: &[(String, String)]) -> Result<Self> {
+    pub(crate) fn open(url: &str, settings: &[(String, String)], requests: &Requests) -> Result<Self> {
         let wrong = |what: &str| Error::new(ErrorKind::Configuration, format!("{url}: {what}"));
         if url.contains(HIDDEN) {
             return Err(wrong(
@@ -53,17 +53,14 @@ impl Location {
             .ok_or_else(|| wrong("this is no URL such as s3://bucket/prefix, gs://bucket/prefix, az://container/prefix, hdfs://namenode:8020/path or, for tables, file:///path"))?;
         let prefix = Path::parse(path.trim_matches('/')).map_err(|error| failed(url, error.into()))?;
         let invalid = |error: object_store::Error| wrong("a setting is invalid").with_source(error);
+        let _entered = (!scheme.starts_with("s3")).then(|| requests.enter());
         let store: Arc<dyn ObjectStore> = match scheme {
             #[cfg(feature = "s3")]
             "s3" | "s3a" => {
                 let config = crate::aws::Config::new(settings, environment());
-                Arc::new(
-                    config
-                        .and_then(|config| config.s3(place))
-                        .map_err(|error| error.context(url))?
-                        .build()
-                        .map_err(invalid)?,
-                )
+                let builder = config.and_then(|config| config.in_region_of(place, requests)?.s3(place));
+                let _entered = requests.enter();
+                Arc::new(builder.map_err(|error| error.context(url))?.build().map_err(invalid)?)
             }
             #[cfg(feature = "gcs")]
             "gs" => {
@@ -122,7 +119,8 @@ mod tests {
             "hdfs://ada:sesame@name:8020",
             "az://shop/in?sv=1&sig=sesame",
         ] {
-            let error = Location::open(&without_secrets(url.into()), &[]).err().expect(url);
+            let error =
+                Location::open(&without_secrets(url.into()), &[], &Requests::start().unwrap()).err().expect(url);
             let files = crate::ObjectFiles::at(url);
             let shown = format!("{error} {files:?} {:?}", millpond_connector::files::FileStore::root(&files));
             assert!(shown.contains("must not contain credentials") && !shown.contains("sesame"), "{shown}");
@@ -140,7 +138,12 @@ mod tests {
         assert_eq!(split("hdfs://name:8020"), Some(("hdfs", "name:8020", "")));
         assert_eq!(split("shop/orders"), None);
         assert_eq!(split("s3:///orders"), None);
-        let refused = |url| Location::open(url, &[]).err().map(|error| error.to_string()).unwrap_or_default();
+        let refused = |url| {
+            Location::open(url, &[], &Requests::start().unwrap())
+                .err()
+                .map(|error| error.to_string())
+                .unwrap_or_default()
+        };
         assert!(refused("ftp://shop").contains("`ftp` is unknown"));
         assert!(refused("shop").contains("this is no URL"));
     }

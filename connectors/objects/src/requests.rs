@@ -5,6 +5,8 @@ use std::pin::pin;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
+use futures_util::StreamExt;
+use futures_util::stream::FuturesUnordered;
 use millpond_connector::source::server_waits::for_server;
 use millpond_connector::{Error, ErrorKind, Result};
 use tokio::runtime::Runtime;
@@ -12,6 +14,11 @@ use tokio::time::timeout;
 
 /// Maximum time of a request, with all its attempts. An object of 64 MiB takes that long at 2 Mbit/s.
 pub(crate) const LIMIT: Duration = Duration::from_secs(5 * 60);
+
+/// Amazon advises repeating a small request after two seconds, on another connection.
+const PATIENCE: Duration = Duration::from_secs(3);
+/// A request gets a second more for this many bytes.
+const BYTES_PER_SECOND: usize = 256 << 10;
 
 /// How often a request looks whether it is cancelled.
 const STEP: Duration = Duration::from_millis(200);
@@ -73,6 +80,19 @@ impl Drop for Requests {
         if let Some(runtime) = self.runtime.take() {
             runtime.shutdown_background();
         }
+    }
+}
+
+/// Makes a request again whenever it has had no answer for too long, each time with twice the patience. The first answer counts.
+pub(crate) async fn repeated<F: Future>(bytes: usize, request: impl Fn() -> F) -> F::Output {
+    let mut patience = PATIENCE + Duration::from_secs((bytes / BYTES_PER_SECOND) as u64);
+    let mut attempts = FuturesUnordered::new();
+    loop {
+        attempts.push(request());
+        if let Ok(Some(answer)) = timeout(patience, attempts.next()).await {
+            return answer;
+        }
+        patience *= 2;
     }
 }
 

@@ -11,7 +11,9 @@ pub(crate) mod table {
 
     use arrow_array::RecordBatch;
 
-    pub(crate) use self::layout::{DataFile, Definition, Layout, LiveFiles, Replaced, failed, malformed, unsupported};
+    pub(crate) use self::layout::{
+        DataFile, Definition, Layout, LiveFile, LiveFiles, Replaced, Replacement, Rest, failed, malformed, unsupported,
+    };
 
     pub(crate) fn now_ms() -> i64 {
         1_800_000_000_000

@@ -9,13 +9,14 @@ use datafusion::arrow::datatypes::{DataType, Field, TimeUnit};
 use datafusion::arrow::json::LineDelimitedWriter;
 use datafusion::parquet::arrow::arrow_reader::ParquetRecordBatchReader;
 use millpond::BoxError;
+use millpond_columns::vectors;
 use serde_json::Value;
 
 use super::listing::{Listing, decoded, name_of};
 use crate::engine::CHUNK_ROWS;
 
 pub(super) const LOG: &str = "_delta_log";
-/// Features of the protocol that need nothing, or whose use is refused.
+/// Features of the protocol that are followed, or whose use is refused.
 const KNOWN_FEATURES: [&str; 4] = ["timestampNtz", "vacuumProtocolCheck", "deletionVectors", "columnMapping"];
 
 type Result<T> = std::result::Result<T, BoxError>;
@@ -24,8 +25,8 @@ type Result<T> = std::result::Result<T, BoxError>;
 struct Version {
     protocol: Value,
     metadata: Value,
-    /// By path and deletion vector: the values of the partition.
-    files: BTreeMap<(String, Option<String>), Value>,
+    /// By path and deletion vector: the action that has added it.
+    files: BTreeMap<(String, String), Value>,
 }
 
 impl Version {
@@ -70,12 +71,12 @@ impl Version {
     fn apply(&mut self, actions: impl Read) -> Result<()> {
         for line in serde_json::Deserializer::from_reader(actions).into_iter::<BTreeMap<String, Value>>() {
             for (kind, action) in line?.into_iter().filter(|(_, action)| action.is_object()) {
-                let vector = action["deletionVector"]["pathOrInlineDv"].as_str().map(String::from);
+                let vector = vectors::id_of(&action["deletionVector"]);
                 let file = (decoded(action["path"].as_str().unwrap_or_default()), vector);
                 match kind.as_str() {
                     "protocol" => self.protocol = action,
                     "metaData" => self.metadata = action,
-                    "add" => drop(self.files.insert(file, action["partitionValues"].clone())),
+                    "add" => drop(self.files.insert(file, action)),
                     "remove" => drop(self.files.remove(&file)),
                     _ => {}
                 }
@@ -91,7 +92,6 @@ impl Version {
         let used = [
             ("a newer protocol", self.protocol["minReaderVersion"].as_u64() > Some(3)),
             ("column mapping", mapping.is_some_and(|mode| mode != "none")),
-            ("deletion vectors", self.files.keys().any(|(_, vector)| vector.is_some())),
             ("files outside its directory", self.files.keys().any(|(path, _)| is_outside(path))),
         ];
         let unknown = texts(&self.protocol["readerFeatures"]).find(|name| !KNOWN_FEATURES.contains(name));
@@ -111,11 +111,19 @@ pub(super) fn listing(root: &Path, directory: &Path) -> Result<Listing> {
     let schema: Value =
         serde_json::from_str(version.metadata["schemaString"].as_str().ok_or("the Delta log has no schema")?)?;
     let field = |field: &Value| Some(Field::new(field["name"].as_str()?, data_type(field["type"].as_str()?)?, true));
-    let files = version.files.iter().map(|((path, _), values)| {
-        let value = |name: &str| values[name].as_str().filter(|text| !text.is_empty()).map(String::from);
+    let files = version.files.iter().map(|((path, _), add)| {
+        let value =
+            |name: &str| add["partitionValues"][name].as_str().filter(|text| !text.is_empty()).map(String::from);
         (root.join(path), texts(&version.metadata["partitionColumns"]).map(|name| (name.into(), value(name))).collect())
     });
+    let fetch = |path: &str| {
+        std::fs::read(root.join(path)).map_err(|error| super::unfit(format!("cannot read {path}: {error}")))
+    };
+    let marked =
+        version.files.iter().filter(|((path, vector), _)| !vector.is_empty() && root.join(path).starts_with(directory));
+    let deleted = marked.map(|((path, _), add)| Ok((root.join(path), vectors::read(&add["deletionVector"], fetch)?)));
     Ok(Listing {
+        deleted: deleted.collect::<Result<_>>()?,
         files: files.filter(|(path, _)| path.starts_with(directory)).collect(),
         declared: schema["fields"].as_array().into_iter().flatten().filter_map(field).collect(),
     })

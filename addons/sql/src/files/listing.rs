@@ -1,10 +1,12 @@
 //! Which files of a directory belong to a table, and what the names of their directories say.
 
+use std::collections::BTreeMap;
 use std::io;
 use std::path::{Path, PathBuf};
 
 use datafusion::arrow::datatypes::Field;
 use millpond::Result;
+use millpond_columns::vectors::Deleted;
 use percent_encoding::percent_decode_str;
 
 use super::unfit;
@@ -21,6 +23,8 @@ pub(crate) struct Listing {
     pub(super) files: Vec<(PathBuf, Partition)>,
     /// The columns whose types a log declares.
     pub(super) declared: Vec<Field>,
+    /// The rows that a log has deleted, for the files that have any.
+    pub(super) deleted: BTreeMap<PathBuf, Deleted>,
 }
 
 impl Listing {

@@ -7,21 +7,25 @@ pub(crate) mod json;
 mod listing;
 mod partitions;
 
+use std::collections::BTreeMap;
+use std::fs::File;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::{fmt, iter};
 
-use datafusion::arrow::array::RecordBatch;
+use datafusion::arrow::array::{RecordBatch, new_null_array};
 use datafusion::arrow::datatypes::{DataType, Schema, SchemaRef};
 use datafusion::catalog::TableProvider;
 use datafusion::catalog::streaming::StreamingTable;
 use datafusion::execution::{SendableRecordBatchStream, TaskContext};
+use datafusion::parquet::arrow::arrow_reader::ParquetRecordBatchReader;
 use datafusion::physical_plan::stream::RecordBatchStreamAdapter;
 use datafusion::physical_plan::streaming::PartitionStream;
 use datafusion::prelude::{ParquetReadOptions, SessionContext};
 use millpond::extend::FileRecords;
 use millpond::source::RecordRef;
 use millpond::{Error, Result};
+use millpond_columns::vectors::{self, Deleted};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
@@ -67,10 +71,35 @@ pub(crate) fn parquet(session: &SessionContext, files: Listing) -> Result<Provid
         Ok(Schema::try_merge(schemas)?)
     });
     let schema = schema.map_err(refused)?;
+    let deleted = &files.deleted;
     partitions::table(&files, |files| {
+        if files.iter().any(|file| deleted.contains_key(file)) {
+            return without_deleted(Arc::new(schema.clone()), files, deleted.clone());
+        }
         let urls = Vec::from_iter(files.into_iter().map(url));
         Ok(engine::plan(session.read_parquet(urls, options().schema(&schema))).map_err(refused)?.into_view())
     })
+}
+
+/// Reads Parquet files from beginning to end, because deleted rows are known by their numbers.
+fn without_deleted(schema: SchemaRef, files: Vec<PathBuf>, deleted: BTreeMap<PathBuf, Deleted>) -> Result<Provider> {
+    let wanted = schema.clone();
+    let read = move |path: PathBuf| -> Result<Chunks> {
+        let chunks = ParquetRecordBatchReader::try_new(File::open(&path).map_err(unfit)?, CHUNK_ROWS).map_err(unfit)?;
+        let (deleted, schema, mut first) = (deleted.get(&path).cloned().unwrap_or_default(), wanted.clone(), 0);
+        Ok(Box::new(chunks.map(move |chunk| {
+            let chunk = vectors::without(&deleted, &mut first, chunk.map_err(unfit)?)?;
+            let columns = schema.fields().iter().map(|field| match chunk.column_by_name(field.name()) {
+                Some(column) => {
+                    datafusion::common::nested_struct::cast_column(column, field.data_type(), &Default::default())
+                }
+                None => Ok(new_null_array(field.data_type(), chunk.num_rows())),
+            });
+            RecordBatch::try_new(schema.clone(), columns.collect::<Result<_, _>>().map_err(unfit)?).map_err(unfit)
+        })))
+    };
+    let scan = Scan { schema: schema.clone(), files, read: Arc::new(read) };
+    Ok(Arc::new(StreamingTable::try_new(schema, vec![Arc::new(scan)]).map_err(refused)?))
 }
 
 /// Returns the type of a column with fractions. It has no `digits` if a number has an exponent or is not finite.

@@ -46,6 +46,16 @@ impl FileSource<String> {
     }
 }
 
+/// Methods of `FileSource` for extensions.
+#[easy_ext::ext(FileSourceUnpacked)]
+impl FileSource<String> {
+    /// Reads the text that `unpack` makes of each file, as if that were compressed.
+    pub fn unpacked(mut self, unpack: crate::formats::Unpack) -> Self {
+        (self.format.unpack, self.place.has_columns) = (Some(unpack), true);
+        self
+    }
+}
+
 impl<T: Send + 'static> FileSource<T> {
     /// Sets the encoding of files without a byte order mark. Decoders get UTF-8. Default: UTF-8.
     pub fn encoding(mut self, encoding: Encoding) -> Self {

@@ -11,7 +11,7 @@ use std::sync::Arc;
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
 use crate::local_files::{Listing, LocalFiles, is_hidden, stored};
-use millpond_connector::error::Result;
+use millpond_connector::error::{Error, Result};
 use millpond_connector::files::{FileStore, StoredFile};
 use millpond_connector::guard;
 use millpond_wal::durable::input_failed;
@@ -29,6 +29,8 @@ pub(super) struct Place {
     pub(super) description: String,
     /// Without one, hidden files are left out.
     pub(super) filter: Option<Filter>,
+    /// The files are of the kind that tables of a lake consist of.
+    pub(super) has_columns: bool,
 }
 
 impl fmt::Debug for Place {
@@ -45,7 +47,7 @@ impl Place {
     pub(super) fn store(store: impl FileStore) -> Self {
         let local = (&store as &dyn Any).downcast_ref().cloned();
         let description = format!("files of {}", store.root().display());
-        Place { store: Arc::new(store), local, description, filter: None }
+        Place { store: Arc::new(store), local, description, filter: None, has_columns: false }
     }
 
     /// Returns the path of a file for messages, records and filters.
@@ -64,10 +66,17 @@ impl Place {
     /// Lists the files that `wants` returns true for.
     pub(super) fn list(&self, wants: &mut dyn FnMut(&Path) -> Result<bool>) -> Result<Listing> {
         if let Some(files) = &self.local {
+            let beside = |name| files.files_in(&files.base().join(name), |_| true);
+            if self.has_columns {
+                self.refuse_table(&["_delta_log", "metadata", "../metadata"].map(beside).concat())?;
+            }
             return files.walk(wants, self.filter.is_none());
         }
-        let mut listing = Listing::default();
-        for file in self.store.list(&mut |_| false)? {
+        let (mut listing, files) = (Listing::default(), self.store.list(&mut |_| false)?);
+        if self.has_columns {
+            self.refuse_table(&files)?;
+        }
+        for file in files {
             if self.filter.is_none() && is_hidden_object(&file.path) {
                 listing.hide(&file.path);
             } else if wants(&file.path)? {
@@ -75,6 +84,18 @@ impl Place {
             }
         }
         Ok(listing)
+    }
+
+    /// A table keeps the files that it has replaced, so their rows would arrive twice.
+    fn refuse_table(&self, files: &[StoredFile]) -> Result<()> {
+        let is_log = |path: &Path| {
+            path.iter().any(|name| name == "_delta_log") || path.to_string_lossy().ends_with(".metadata.json")
+        };
+        let Some(log) = files.iter().find(|file| is_log(&file.path)) else { return Ok(()) };
+        Err(Error::configuration(format!(
+            "{} belongs to a table of Delta or Iceberg, and only that log says which of the table's files count. Export its rows to plain Parquet files, and read those",
+            self.full(&log.path).display()
+        )))
     }
 
     /// Returns what a file keeps when it is renamed or written to. Inode numbers are reused, so its birth is part of it.

@@ -42,11 +42,13 @@ impl Text {
         let Some(mut stored) = Text::plain(open, 0..size)? else { return Ok(None) };
         let magic = stored.next_bytes(MAGIC_BYTES).map_err(|error| unreadable(path, error))?;
         let compression = Compression::of(path, &magic, format).filter(|_| !magic.is_empty());
+        let unpack = format.unpack.filter(|_| !magic.is_empty());
         stored.put_back(magic);
-        let Some(compression) = compression else {
-            return if from == 0 { Ok(Some(stored)) } else { Text::plain(open, from..size) };
+        let reader = match (unpack, compression) {
+            (Some(unpack), _) => unpack(path, Box::new(stored)),
+            (None, Some(compression)) => compression.reader(Box::new(stored)),
+            (None, None) => return if from == 0 { Ok(Some(stored)) } else { Text::plain(open, from..size) },
         };
-        let reader = compression.reader(Box::new(stored));
         Ok(Some(Text { reader, ahead: VecDeque::new(), at: 0, from, is_compressed: true }))
     }
 

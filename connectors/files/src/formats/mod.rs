@@ -53,7 +53,12 @@ pub(crate) struct Format {
     pub(crate) encoding: Encoding,
     /// A lone CR ends lines even in a file that has LF. Only the stored habits of a source set this.
     pub(crate) splits_at_lone_returns: bool,
+    /// Takes the place of a compression.
+    pub(crate) unpack: Option<Unpack>,
 }
+
+/// Returns the text that a stored file stands for. An error of the kind `InvalidData` says that the file is damaged.
+pub type Unpack = fn(&std::path::Path, Box<dyn std::io::Read + Send>) -> Box<dyn std::io::Read + Send>;
 
 impl Format {
     pub(crate) fn lines() -> Self {
@@ -61,6 +66,7 @@ impl Format {
             framing: Framing::Lines { limit_bytes: 16 << 20 },
             encoding: Encoding::UTF_8,
             splits_at_lone_returns: false,
+            unpack: None,
         }
     }
 
@@ -71,7 +77,7 @@ impl Format {
             Framing::FixedLength(length) => Framing::FixedLength(length),
             _ => Framing::Lines { limit_bytes: self.limit_bytes() },
         };
-        Some(Format { framing, encoding: Encoding::BINARY, ..Format::lines() })
+        Some(Format { framing, encoding: Encoding::BINARY, unpack: self.unpack, ..Format::lines() })
     }
 
     /// Returns the maximum length of a record.

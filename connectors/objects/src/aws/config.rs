@@ -9,6 +9,7 @@ use object_store::aws::{AmazonS3Builder, AmazonS3ConfigKey as Key};
 
 use super::{host, login};
 use crate::clients::Clients;
+use crate::requests::{Requests, repeated};
 use crate::settings::{AWS, Environment};
 
 pub(super) type Profile = BTreeMap<String, String>;
@@ -113,10 +114,29 @@ impl Config {
         builder.with_region(self.region().unwrap_or(DEFAULT_REGION))
     }
 
+    fn has_endpoint(&self) -> bool {
+        [Key::Endpoint, Key::S3Endpoint].iter().any(|key| self.all.contains_key(key))
+            || is_on(self.all.get(&Key::S3Express))
+    }
+
+    /// Asks S3 where a bucket is, if nothing names a region or a server. Its certificate covers no bucket with a dot.
+    pub(crate) fn in_region_of(mut self, bucket: &str, requests: &Requests) -> Result<Self> {
+        if self.region().is_none() && !self.has_endpoint() && !bucket.contains('.') {
+            let options = self.all.iter().fold(self.clients.options.clone(), |options, (key, value)| match key {
+                Key::Client(key) => options.with_config(*key, value),
+                _ => options,
+            });
+            let what = "cannot find the region of the bucket. Set AWS_REGION, or the setting aws_region";
+            let region =
+                requests.run(what, repeated(0, || object_store::aws::resolve_bucket_region(bucket, &options)))?;
+            self.all.insert(Key::Region, region);
+        }
+        Ok(self)
+    }
+
     pub(crate) fn s3(&self, bucket: &str) -> Result<AmazonS3Builder> {
         let mut builder = self.builder(|_| true).with_bucket_name(bucket);
-        let has_endpoint = [Key::Endpoint, Key::S3Endpoint].iter().any(|key| self.all.contains_key(key));
-        if !has_endpoint && !is_on(self.all.get(&Key::S3Express)) {
+        if !self.has_endpoint() {
             let host =
                 if is_on(self.all.get(&Key::VirtualHostedStyleRequest)) { &format!("{bucket}.s3") } else { "s3" };
             builder = builder.with_endpoint(address(host, self.region().unwrap_or(DEFAULT_REGION)));

@@ -79,6 +79,16 @@ impl AwsClient {
         })
     }
 
+    /// Adds a signature to a request that another client sends.
+    #[cfg(feature = "iceberg")]
+    pub(crate) fn sign(&self, request: &mut http::Request<String>) -> Result<()> {
+        let ((region, credential), mut signed) = (self.credentials()?, request.clone().map(HttpRequestBody::from));
+        let signing = AwsAuthorizer::new(&credential, self.service, region).try_authorize(&mut signed, None);
+        signing.map_err(|error| crate::requests::failed("cannot sign a request", error))?;
+        request.headers_mut().clone_from(signed.headers());
+        Ok(())
+    }
+
     /// Returns the region, and credentials that are valid now.
     ///
     /// # Errors

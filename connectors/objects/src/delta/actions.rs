@@ -37,15 +37,28 @@ pub(super) fn add(file: &DataFile, partition_values: &Value, changes_data: bool)
     }})
 }
 
+/// Adds a file again with another deletion vector. Its bounds may then include deleted rows.
+pub(super) fn add_again(add: &Value, vector: &Value, rows: u64) -> Value {
+    let stats = add["stats"].as_str().and_then(|stats| serde_json::from_str(stats).ok());
+    let (mut add, mut stats) = (add.clone(), stats.filter(Value::is_object).unwrap_or_default());
+    (stats["numRecords"], stats["tightBounds"]) = (rows.into(), false.into());
+    (add["stats"], add["deletionVector"], add["dataChange"]) = (stats.to_string().into(), vector.clone(), true.into());
+    json!({"add": add})
+}
+
 pub(super) fn remove(add: &Value, changes_data: bool) -> Value {
-    json!({"remove": {
+    let mut action = json!({"remove": {
         "path": add["path"],
         "deletionTimestamp": now_ms(),
         "dataChange": changes_data,
         "extendedFileMetadata": true,
         "partitionValues": add["partitionValues"],
         "size": add["size"],
-    }})
+    }});
+    if !add["deletionVector"].is_null() {
+        action["remove"]["deletionVector"] = add["deletionVector"].clone();
+    }
+    action
 }
 
 /// Statistics have milliseconds. `round_us` is added before the rest is cut off.

@@ -36,8 +36,9 @@ pub(super) fn write(snapshot: &Snapshot, version: u64, is_kept: impl Fn(&Value) 
     add("protocol", &state.protocol)?;
     add("metaData", &state.metadata)?;
     state.transactions.values().try_for_each(|action| add("txn", action))?;
+    state.domains.values().try_for_each(|action| add("domainMetadata", action))?;
     state.added.values().try_for_each(|action| add("add", action))?;
-    snapshot.each_removed(&mut |_, remove| if is_kept(remove) { add("remove", remove) } else { Ok(()) })?;
+    snapshot.each_removed(&mut |remove| if is_kept(remove) { add("remove", remove) } else { Ok(()) })?;
     file.write(&rows.to_record_batch().map_err(failed)?)?;
     file.finish(&snapshot.files, paths::checkpoint(version), Vec::new())?;
     millpond_connector::failpoints::reach(crate::failpoint::TABLE_CHECKPOINT_WRITTEN);

@@ -16,9 +16,12 @@ mod rows;
 mod snapshot;
 mod upkeep;
 
+use std::sync::Arc;
 use std::time::Duration;
 
-use millpond_connector::sink::{EncodedSink, ValueOnly};
+use millpond_connector::files::FileStore;
+use millpond_connector::sink::{EncodeTexts, EncodedSink, MirrorAll, ValueOnly};
+use millpond_connector::source::{Origin, TextRow};
 use millpond_connector::{Error, ErrorKind, Result};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
@@ -27,8 +30,10 @@ use serde_json::{Value, json};
 use self::snapshot::Snapshot;
 use self::upkeep::Upkeep;
 use crate::shape::Shape;
+use crate::table::database::Place;
 use crate::table::scalar::Partition;
-use crate::table::{Commit, Definition, Layout, LiveFiles, Log, Marks, now_ms, schema, unsupported};
+use crate::table::writer::Open;
+use crate::table::{Commit, Definition, Layout, LiveFile, LiveFiles, Log, Marks, Rest, now_ms, schema, unsupported};
 use crate::{ObjectFiles, ObjectSink, Parquet, TableSink};
 
 /// Appends a stream to a Delta table, exactly once. [`TableSink`] has the settings.
@@ -62,7 +67,8 @@ pub struct Delta {
 }
 
 impl<T> TableSink<T, Delta> {
-    /// Writes to the table at a URL, at [`ObjectFiles`] with settings, or at a [`Path`](std::path::Path). Does not connect.
+    /// Writes to the table at a URL, at [`ObjectFiles`] with settings, or at a [`Path`](std::path::Path). A mirror of all tables
+    /// gets a folder there for each. Does not connect.
     pub fn to(table: impl Into<ObjectFiles>) -> Self {
         TableSink::new(Delta { files: table.into(), compaction_files: 10 })
     }
@@ -72,6 +78,14 @@ impl<T> TableSink<T, Delta> {
         self.format.compaction_files = files;
         self
     }
+
+    fn folder(&self) -> Folder {
+        Folder {
+            format: self.format.clone(),
+            definition: self.definition.clone(),
+            commit_interval: self.commit_interval,
+        }
+    }
 }
 
 impl<T: Serialize + DeserializeOwned + 'static> EncodedSink<T, ValueOnly> for TableSink<T, Delta> {
@@ -79,14 +93,49 @@ impl<T: Serialize + DeserializeOwned + 'static> EncodedSink<T, ValueOnly> for Ta
     type Encoder = Parquet<T>;
 
     fn into_parts(self) -> (ObjectSink, Parquet<T>) {
-        let Delta { files, compaction_files } = self.format.clone();
-        let (definition, commit_interval) = (self.definition.clone(), self.commit_interval);
-        let name = format!("Delta table {}", millpond_connector::files::FileStore::root(&files).display());
+        let (name, open) = self.folder().opener();
+        self.build(name, open)
+    }
+}
+
+/// Each table gets a folder of its name.
+impl MirrorAll for TableSink<TextRow, Delta> {
+    type Sink = ObjectSink;
+
+    fn into_mirror_of(self, origin: Arc<dyn Origin>) -> Result<(ObjectSink, EncodeTexts)> {
+        let folder = self.folder();
+        self.build_all(format!("Delta tables in {}", folder.format.files.root().display()), origin, Box::new(folder))
+    }
+}
+
+/// The settings of a sink, for the table or the tables in a folder.
+#[derive(Clone)]
+struct Folder {
+    format: Delta,
+    definition: Definition,
+    commit_interval: Duration,
+}
+
+impl Folder {
+    fn opener(self) -> (String, Open) {
+        let Folder { format: Delta { files, compaction_files }, definition, commit_interval } = self;
+        let name = format!("Delta table {}", files.root().display());
         let open = move |shape: &Shape| -> Result<Box<dyn Log>> {
             let (snapshot, definition) = (Snapshot::new(files.separate(), !shape.key.is_empty()), definition.clone());
             Ok(Box::new(DeltaLog { snapshot, definition, compaction_files, commit_interval, upkeep: None }))
         };
-        self.build(name, Box::new(open))
+        (name, Box::new(open))
+    }
+}
+
+impl Place for Folder {
+    fn table(&self, name: &str) -> (String, Open) {
+        let format = Delta { files: self.format.files.below(&paths::escape(name)), ..self.format };
+        Folder { format, ..self.clone() }.opener()
+    }
+
+    fn staging(&self) -> Result<ObjectFiles> {
+        Ok(self.format.files.separate())
     }
 }
 
@@ -151,21 +200,24 @@ impl Log for DeltaLog {
                 "rows of an upsert are still staged. Start the earlier program once more, and stop it gracefully";
             return Err(Error::new(ErrorKind::Restore, what));
         }
-        if state.metadata["configuration"]["delta.appendOnly"]
-            .as_str()
-            .is_some_and(|on| on.eq_ignore_ascii_case("true"))
-        {
-            return Err(unsupported("`delta.appendOnly` with an upsert"));
+        // The feed would show each row of a file that is written again as a change.
+        let mut obstacles = ["delta.appendOnly", "delta.enableChangeDataFeed"].into_iter();
+        if let Some(key) = obstacles.find(|key| protocol::is_on(&state.metadata, key)) {
+            return Err(unsupported(&format!("`{key}` with an upsert")));
         }
         // Only the upkeep needs them.
         state.removed.clear();
-        if state.protocol["writerFeatures"]
-            .as_array()
-            .is_some_and(|features| features.contains(&json!("deletionVectors")))
-        {
-            return Err(unsupported("`deletionVectors` with an upsert"));
-        }
-        Ok(state.added.iter().map(|(path, add)| (path.clone(), add["partitionValues"].clone())).collect())
+        let live = |add: &Value| LiveFile {
+            partition: add["partitionValues"].clone(),
+            vector: add["deletionVector"].clone(),
+            bytes: add["size"].as_u64().unwrap_or(0),
+        };
+        Ok(state.added.iter().map(|(path, add)| (path.clone(), live(add))).collect())
+    }
+
+    fn vector_folder(&self) -> Option<String> {
+        let state = &self.snapshot.state;
+        protocol::takes_vectors(&state.protocol, &state.metadata).then(|| paths::vector_folder(&state.metadata))
     }
 
     fn commit(&mut self, commit: &Commit<'_>) -> Result<bool> {
@@ -178,12 +230,16 @@ impl Log for DeltaLog {
         for file in commit.files {
             all.push(actions::add(file, &actions::partition_values(&layout, &file.partition).collect(), true));
         }
-        for (path, rest) in commit.replaced {
+        for (path, replacement) in commit.replaced {
             let old = &self.snapshot.state.added[path];
             all.push(actions::remove(old, true));
-            all.extend(rest.iter().map(|rest| actions::add(rest, &old["partitionValues"], true)));
+            all.extend(match &replacement.rest {
+                Rest::Nothing => None,
+                Rest::File(rest) => Some(actions::add(rest, &old["partitionValues"], true)),
+                Rest::Marked { descriptor, rows } => Some(actions::add_again(old, descriptor, *rows)),
+            });
         }
-        let is_committed = self.snapshot.commit(&all)?;
+        let is_committed = self.snapshot.commit(all)?;
         if let Some(upkeep) = &self.upkeep {
             upkeep.wake();
         }

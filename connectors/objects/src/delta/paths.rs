@@ -32,6 +32,11 @@ pub(super) fn own_prefix(metadata: &Value) -> String {
     format!("millpond-{:08x}-", xxh3_64(metadata["id"].as_str().unwrap_or_default().as_bytes()) as u32)
 }
 
+/// Returns the folder of this sink's deletion vectors.
+pub(super) fn vector_folder(metadata: &Value) -> String {
+    own_prefix(metadata) + "vectors"
+}
+
 pub(super) fn data_file(metadata: &Value, layout: &Layout, partition: &Partition) -> Result<String> {
     let mut path = String::new();
     for (name, value) in partition_values(layout, partition) {
@@ -63,7 +68,7 @@ pub(super) fn file_name(path: &str) -> &str {
     path.rsplit('/').next().unwrap_or(path)
 }
 
-fn escape(text: &str) -> String {
+pub(super) fn escape(text: &str) -> String {
     let mut escaped = String::new();
     for character in text.chars() {
         if escaped.len() >= TEXT_LIMIT_BYTES {

@@ -11,21 +11,24 @@ use crate::table::{Definition, now_ms, random, unsupported};
 pub(super) const FILE_RETENTION: (&str, i64) = ("delta.deletedFileRetentionDuration", 7 * DAY_MS);
 pub(super) const LOG_RETENTION: (&str, i64) = ("delta.logRetentionDuration", 30 * DAY_MS);
 
-/// Features that ask nothing of a writer that appends, unless a property or a column uses them.
-const HARMLESS: [&str; 10] = [
+/// Features that this sink follows, or that ask nothing of it unless a property or a column uses them.
+const KNOWN: [&str; 14] = [
     "appendOnly",
     "changeDataFeed",
     "checkConstraints",
+    "clustering",
     "columnMapping",
+    "deletionVectors",
+    "domainMetadata",
     "generatedColumns",
     "identityColumns",
+    "inCommitTimestamp",
     "invariants",
     "timestampNtz",
     "vacuumProtocolCheck",
     "variantType",
 ];
-/// Features that let a writer append, but add to what checkpoints and compactions must keep.
-const WITHOUT_UPKEEP: [&str; 2] = ["deletionVectors", "domainMetadata"];
+const VECTORS: (&str, &str) = ("delta.enableDeletionVectors", "deletionVectors");
 /// The features that writer versions below 7 imply, each with its first version.
 const IMPLIED: [(u64, &str); 7] = [
     (2, "appendOnly"),
@@ -46,8 +49,9 @@ const REFUSED: [(&str, &str); 6] = [
     // Other programs would drop the marks of a writer that has been idle.
     ("delta.setTransactionRetentionDuration", "delta.setTransactionRetentionDuration"),
 ];
-/// Delta's properties that need no newer protocol than that of a new table.
-const SETTABLE: [&str; 5] = [
+/// Delta's properties that a new table can get.
+const SETTABLE: [&str; 6] = [
+    VECTORS.0,
     "delta.appendOnly",
     "delta.checkpointInterval",
     "delta.enableExpiredLogCleanup",
@@ -73,7 +77,17 @@ pub(super) fn create(definition: &Definition) -> Result<(Value, Value)> {
         "configuration": definition.properties,
         "createdTime": now_ms(),
     });
-    Ok((json!({"minReaderVersion": 1, "minWriterVersion": 2}), metadata))
+    let plain = json!({"minReaderVersion": 1, "minWriterVersion": 2});
+    Ok((if is_on(&metadata, VECTORS.0) { with_feature(&plain, VECTORS.1) } else { plain }, metadata))
+}
+
+pub(super) fn is_on(metadata: &Value, property: &str) -> bool {
+    metadata["configuration"][property].as_str().is_some_and(|on| on.eq_ignore_ascii_case("true"))
+}
+
+/// Returns whether a writer may add deletion vectors.
+pub(super) fn takes_vectors(protocol: &Value, metadata: &Value) -> bool {
+    is_on(metadata, VECTORS.0) && features(protocol).any(|name| name == VECTORS.1)
 }
 
 /// Refuses a table with unsupported features. Returns its schema.
@@ -84,8 +98,7 @@ pub(super) fn check(protocol: &Value, metadata: &Value) -> Result<Value> {
     }
     let schema: Value = serde_json::from_str(metadata["schemaString"].as_str().unwrap_or_default())
         .map_err(|error| Error::configuration("the schema of the table is malformed").with_source(error))?;
-    let mut refused: Vec<&str> =
-        features(protocol).filter(|name| !HARMLESS.contains(name) && !WITHOUT_UPKEEP.contains(name)).collect();
+    let mut refused: Vec<&str> = features(protocol).filter(|name| !KNOWN.contains(name)).collect();
     find_refused(&metadata["configuration"], &mut refused);
     find_refused(&schema, &mut refused);
     refused.sort_unstable();
@@ -105,18 +118,14 @@ fn features(protocol: &Value) -> impl Iterator<Item = &str> {
         .filter_map(Value::as_str)
 }
 
-/// Returns a feature because of which other programs must maintain the table.
-pub(super) fn prevents_upkeep(protocol: &Value) -> Option<&str> {
-    features(protocol).find(|name| WITHOUT_UPKEEP.contains(name))
-}
-
 /// Returns the protocol that a table needs for these columns, if its own is not enough.
 pub(super) fn upgraded(protocol: &Value, fields: &Fields) -> Option<Value> {
     const FEATURE: &str = "timestampNtz";
     let local = fields.filter_leaves(|_, leaf| matches!(leaf.data_type(), DataType::Timestamp(_, None)));
-    if local.is_empty() || features(protocol).any(|name| name == FEATURE) {
-        return None;
-    }
+    (!local.is_empty() && features(protocol).all(|name| name != FEATURE)).then(|| with_feature(protocol, FEATURE))
+}
+
+fn with_feature(protocol: &Value, feature: &str) -> Value {
     let [mut readers, mut writers] =
         ["readerFeatures", "writerFeatures"].map(|list| elements(&protocol[list]).to_vec());
     let version = protocol["minWriterVersion"].as_u64().unwrap_or(0);
@@ -124,9 +133,9 @@ pub(super) fn upgraded(protocol: &Value, fields: &Fields) -> Option<Value> {
     if protocol["minReaderVersion"] != 3 {
         readers.extend(writers.iter().find(|name| *name == "columnMapping").cloned());
     }
-    readers.push(FEATURE.into());
-    writers.push(FEATURE.into());
-    Some(json!({"minReaderVersion": 3, "minWriterVersion": 7, "readerFeatures": readers, "writerFeatures": writers}))
+    readers.push(feature.into());
+    writers.push(feature.into());
+    json!({"minReaderVersion": 3, "minWriterVersion": 7, "readerFeatures": readers, "writerFeatures": writers})
 }
 
 fn find_refused(value: &Value, found: &mut Vec<&str>) {

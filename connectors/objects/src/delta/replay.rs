@@ -4,6 +4,7 @@
 
 use std::collections::BTreeMap;
 
+use millpond_columns::vectors;
 use percent_encoding::percent_decode_str;
 use serde_json::Value;
 
@@ -17,9 +18,10 @@ pub(super) struct State {
     pub(super) protocol: Value,
     pub(super) metadata: Value,
     pub(super) transactions: BTreeMap<String, Value>,
+    pub(super) domains: BTreeMap<String, Value>,
     /// By decoded path.
     pub(super) added: BTreeMap<String, Value>,
-    /// Only those after the checkpoint, because a week of them can be larger than the memory.
+    /// By [`file_id`]. Only those after the checkpoint, because a week of them can be larger than the memory.
     pub(super) removed: BTreeMap<String, Value>,
 }
 
@@ -39,19 +41,38 @@ impl State {
 
     pub(super) fn apply(&mut self, kind: &str, action: Value) {
         let text = |key: &str| action[key].as_str().unwrap_or_default();
-        let (into, out_of) = match kind {
-            _ if !action.is_object() => return,
-            "protocol" => return self.protocol = action,
-            "metaData" => return self.metadata = action,
-            "txn" => return drop(self.transactions.insert(text("appId").to_owned(), action)),
-            "add" if self.has_files => (&mut self.added, &mut self.removed),
-            "remove" if self.has_files => (&mut self.removed, &mut self.added),
-            _ => return,
-        };
-        let path = decode_path(text("path"));
-        out_of.remove(&path);
-        into.insert(path, action);
+        match kind {
+            _ if !action.is_object() => {}
+            "protocol" => self.protocol = action,
+            "metaData" => self.metadata = action,
+            "txn" => drop(self.transactions.insert(text("appId").to_owned(), action)),
+            "domainMetadata" if action["removed"] == true => drop(self.domains.remove(text("domain"))),
+            "domainMetadata" => drop(self.domains.insert(text("domain").to_owned(), action)),
+            "add" if self.has_files => {
+                self.removed.remove(&file_id(&action));
+                self.added.insert(decode_path(text("path")), action);
+            }
+            "remove" if self.has_files => {
+                // The same commit may have added the file again, with another vector.
+                if self.has(&action) {
+                    self.added.remove(&decode_path(text("path")));
+                }
+                self.removed.insert(file_id(&action), action);
+            }
+            _ => {}
+        }
     }
+
+    /// Returns whether the file of an action is in the table, with the same deletion vector.
+    pub(super) fn has(&self, action: &Value) -> bool {
+        let added = self.added.get(&decode_path(action["path"].as_str().unwrap_or_default()));
+        added.is_some_and(|add| vectors::id_of(&add["deletionVector"]) == vectors::id_of(&action["deletionVector"]))
+    }
+}
+
+/// Returns what identifies the file of an action: its path and its deletion vector.
+pub(super) fn file_id(action: &Value) -> String {
+    decode_path(action["path"].as_str().unwrap_or_default()) + &vectors::id_of(&action["deletionVector"])
 }
 
 /// Returns the version of a file of the log, and the rest of its name.

@@ -15,15 +15,18 @@ pub(super) fn fields() -> Fields {
     let map =
         |name: &str| Field::new_map(name, "key_value", text("key").with_nullable(false), text("value"), false, true);
     let group = |name: &str, fields: &[&[Field]]| Field::new_struct(name, fields.concat(), true);
-    let file = [text("path"), map("partitionValues"), long("size"), flag("dataChange")];
+    let vector = [text("storageType"), text("pathOrInlineDv"), int("offset"), int("sizeInBytes"), long("cardinality")];
+    let file =
+        [text("path"), map("partitionValues"), long("size"), flag("dataChange"), group("deletionVector", &[&vector])];
     let format = group("format", &[&[text("provider"), map("options")]]);
     let names = [text("id"), text("name"), text("description"), format, text("schemaString")];
     let versions = [int("minReaderVersion"), int("minWriterVersion")];
     Fields::from(vec![
         group("txn", &[&[text("appId"), long("version"), long("lastUpdated")]]),
-        group("add", &[&file, &[long("modificationTime"), text("stats"), map("tags")]]),
+        group("add", &[&file, &[long("modificationTime"), text("stats"), map("tags"), text("clusteringProvider")]]),
         group("remove", &[&file, &[long("deletionTimestamp"), flag("extendedFileMetadata")]]),
         group("metaData", &[&names, &[list("partitionColumns"), map("configuration"), long("createdTime")]]),
+        group("domainMetadata", &[&[text("domain"), text("configuration"), flag("removed")]]),
         group("protocol", &[&versions, &[list("readerFeatures"), list("writerFeatures")]]),
     ])
 }

@@ -8,9 +8,9 @@ use serde_json::Value;
 use xxhash_rust::xxh3::xxh3_64;
 
 use super::replay::{self, State};
-use super::{checkpoint, paths};
+use super::{checkpoint, paths, protocol};
 use crate::files::ObjectFiles;
-use crate::table::{Marks, unsupported};
+use crate::table::{Marks, now_ms, unsupported};
 
 pub(super) struct Snapshot {
     pub(super) files: ObjectFiles,
@@ -45,9 +45,18 @@ impl Snapshot {
         self.version.map_or(0, |version| version + 1)
     }
 
-    /// Writes the next version, without applying it. Returns false if it exists.
-    pub(super) fn commit(&self, actions: &[Value]) -> Result<bool> {
+    /// Writes the next version, without applying it. Its first action is the `commitInfo`. Returns false if it exists.
+    pub(super) fn commit(&self, mut actions: Vec<Value>) -> Result<bool> {
         self.files.check_cancelled()?;
+        if let Some(version) =
+            self.version.filter(|_| protocol::is_on(&self.state.metadata, "delta.enableInCommitTimestamps"))
+        {
+            // Each commit begins with its time, which must rise.
+            let before = self.files.read(paths::commit(version))?.unwrap_or_default();
+            let first = serde_json::Deserializer::from_slice(&before).into_iter::<Value>().flatten().next();
+            let before_ms = first.and_then(|first| first["commitInfo"]["inCommitTimestamp"].as_i64());
+            actions[0]["commitInfo"]["inCommitTimestamp"] = now_ms().max(before_ms.unwrap_or(0) + 1).into();
+        }
         let lines: String = actions.iter().map(|action| format!("{action}\n")).collect();
         let path = paths::commit(self.next_version());
         Ok(self.files.write_once(Path::new(&path), lines.as_bytes())? == Finished::Created)
@@ -69,17 +78,16 @@ impl Snapshot {
         Ok(())
     }
 
-    /// Passes on each tombstone, after its decoded path.
-    pub(super) fn each_removed(&self, each: &mut dyn FnMut(&str, &Value) -> Result<()>) -> Result<()> {
-        let State { added, removed, .. } = &self.state;
+    /// Passes on each tombstone.
+    pub(super) fn each_removed(&self, each: &mut dyn FnMut(&Value) -> Result<()>) -> Result<()> {
+        let state = &self.state;
         for part in &self.checkpoint_parts {
             checkpoint::read(&self.files, part, &["remove"], &mut |_, remove| {
-                let path = remove["path"].as_str().map(replay::decode_path);
-                path.filter(|path| !added.contains_key(path) && !removed.contains_key(path))
-                    .map_or(Ok(()), |path| each(&path, &remove))
+                let counts = remove["path"].is_string() && !state.has(&remove);
+                if counts && !state.removed.contains_key(&replay::file_id(&remove)) { each(&remove) } else { Ok(()) }
             })?;
         }
-        removed.iter().try_for_each(|(path, remove)| each(path, remove))
+        state.removed.values().try_for_each(each)
     }
 
     /// Continues from a new checkpoint with this many actions. After an error, the next refresh looks for a sound one.
@@ -106,7 +114,7 @@ impl Snapshot {
         let mut unreadable = None;
         while let Some((version, parts)) = replay::newest_checkpoint(&listed) {
             let has_files = self.state.has_files;
-            let kinds = &["protocol", "metaData", "txn", "add"][..if has_files { 4 } else { 3 }];
+            let kinds = &["protocol", "metaData", "txn", "domainMetadata", "add"][..if has_files { 5 } else { 3 }];
             self.checkpoint_parts = parts.iter().map(|part| part.to_string()).collect();
             let read = |part| {
                 self.checkpoint_actions += checkpoint::read(&files, part, kinds, &mut |kind, action| {

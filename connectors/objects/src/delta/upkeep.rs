@@ -8,6 +8,7 @@ use std::sync::mpsc::{Receiver, RecvTimeoutError, SyncSender, sync_channel};
 use std::thread::JoinHandle;
 use std::time::Duration;
 
+use millpond_columns::vectors;
 use millpond_connector::files::FileStore;
 use millpond_connector::{Error, ErrorKind, Result};
 use serde_json::Value;
@@ -19,7 +20,7 @@ use super::replay::{self, State};
 use super::snapshot::Snapshot;
 use super::{actions, paths};
 use crate::files::ObjectFiles;
-use crate::table::data::{NewFile, check_exists, open, unreadable};
+use crate::table::data::{NewFile, check_exists, live_rows, open, read_vector};
 use crate::table::{UNCOMMITTED_LIMIT_MS, now_ms, race};
 
 /// Maximum size of the files that become one. Each has less than a quarter of it.
@@ -104,12 +105,6 @@ impl Work {
         if self.snapshot.marks(&self.writer).fence != self.fence {
             return Err(Error::new(ErrorKind::Stopped, "another process owns the task"));
         }
-        if let Some(feature) = protocol::prevents_upkeep(&self.snapshot.state.protocol) {
-            let what =
-                "the sink only appends to this table: let another program compact it, vacuum it and write checkpoints";
-            tracing::warn!(feature, table = %self.snapshot.files.root().display(), "{what}");
-            return Err(Error::new(ErrorKind::Stopped, what));
-        }
         protocol::check(&self.snapshot.state.protocol, &self.snapshot.state.metadata).map(drop)
     }
 
@@ -142,7 +137,9 @@ impl Work {
         for group in self.due_groups().into_iter().take_while(|_| now_ms() - began_ms < COMPACTION_LIMIT_MS) {
             // A damaged file must not keep other partitions from being compacted.
             match self.join(&group) {
-                Ok(add) => joined.push((group, add)),
+                Ok(add) => {
+                    joined.push((Vec::from_iter(group.iter().map(|path| self.snapshot.state.added[path].clone())), add))
+                }
                 Err(error) => outcome = Err(error),
             }
         }
@@ -155,17 +152,16 @@ impl Work {
         }
         race(&files, || {
             self.refresh()?;
-            let added = &self.snapshot.state.added;
-            // If another program has rewritten a file, the joined one would repeat its rows, or bring deleted ones back.
-            joined.retain(|(group, _)| group.iter().all(|path| added.contains_key(path)));
+            // If another writer has rewritten a file or marked its rows, the joined one would repeat its rows, or bring deleted ones back.
+            joined.retain(|(group, _)| group.iter().all(|add| self.snapshot.state.has(add)));
             if joined.is_empty() || now_ms() - began_ms > UNCOMMITTED_LIMIT_MS {
                 return Ok(Some(()));
             }
             let mut all = vec![actions::commit_info("OPTIMIZE", false)];
             for (group, add) in &joined {
-                all.extend(group.iter().map(|path| actions::remove(&added[path], false)).chain([add.clone()]));
+                all.extend(group.iter().map(|old| actions::remove(old, false)).chain([add.clone()]));
             }
-            Ok(self.snapshot.commit(&all)?.then_some(()))
+            Ok(self.snapshot.commit(all)?.then_some(()))
         })?;
         outcome
     }
@@ -173,14 +169,14 @@ impl Work {
     /// Writes the rows of these files into a new one. Returns the action that adds it.
     fn join(&self, group: &[String]) -> Result<Value> {
         let Snapshot { files, state: State { added, .. }, .. } = &self.snapshot;
-        files.check_cancelled()?;
         let first = open(files, &group[0])?;
         let mut joined = NewFile::new(first.schema().clone())?;
         let opened = std::iter::once(Ok(first)).chain(group[1..].iter().map(|path| open(files, path)));
         for (path, file) in group.iter().zip(opened) {
-            for rows in file?.build().map_err(|error| unreadable(path, error))? {
+            let deleted = read_vector(files, &added[path]["deletionVector"])?;
+            for rows in live_rows(file?, path, &deleted)? {
                 files.check_cancelled()?;
-                joined.write(&rows.map_err(|error| unreadable(path, error))?)?;
+                joined.write(&rows?)?;
             }
         }
         let file = joined.finish(files, paths::in_family(paths::family(&group[0]))?, Vec::new())?;
@@ -203,7 +199,7 @@ impl Work {
         snapshot.checkpointed(version, written)
     }
 
-    /// Deletes this sink's data files that were replaced long ago or never committed, and the expired part of the log.
+    /// Deletes this sink's data files and vectors that were replaced long ago or never committed, and the expired part of the log.
     fn clean(&mut self) -> Result<()> {
         let (now_ms, kept_ms) = (now_ms(), retention_ms(&self.snapshot.state.metadata, FILE_RETENTION)?);
         if now_ms - self.cleaned_ms < kept_ms.min(CLEANUP_INTERVAL_MS) {
@@ -219,21 +215,23 @@ impl Work {
         let delete = |path: &String| files.check_cancelled().and_then(|()| files.delete(Path::new(path)));
         let mut outcome = Ok(());
         // By name, which is unique, because other programs may spell the directory differently.
-        let live: BTreeSet<&str> = added.keys().map(|path| paths::file_name(path)).collect();
+        let live = BTreeSet::from_iter(added.values().flat_map(names_in));
         let mut removed: BTreeMap<&str, Option<i64>> =
             ages_ms.keys().map(|path| (paths::file_name(path), None)).collect();
-        self.snapshot.each_removed(&mut |path, remove| {
-            removed.get_mut(paths::file_name(path)).into_iter().for_each(|ms| *ms = Some(removed_ms(remove)));
+        self.snapshot.each_removed(&mut |remove| {
+            for name in names_in(remove) {
+                removed.get_mut(&*name).into_iter().for_each(|ms| *ms = Some(removed_ms(remove)).max(*ms));
+            }
             Ok(())
         })?;
-        let prefix = paths::own_prefix(metadata);
+        let (prefix, vectors) = (paths::own_prefix(metadata), paths::vector_folder(metadata));
         for (path, age_ms) in &ages_ms {
             let name = paths::file_name(path);
             let has_expired = match removed[name] {
                 Some(removed_ms) => removed_ms <= now_ms - kept_ms,
                 None => *age_ms > kept_ms.max(DAY_MS),
             };
-            if has_expired && name.starts_with(&prefix) && !live.contains(name) {
+            if has_expired && (name.starts_with(&prefix) || path.starts_with(&vectors)) && !live.contains(name) {
                 // One protected file must not keep all others.
                 outcome = outcome.and(delete(path));
             }
@@ -250,6 +248,12 @@ impl Work {
         let is_before = |path: &&String| replay::version_of(path).is_some_and(|(version, _)| version < first_kept);
         expired.iter().filter(is_before).try_for_each(delete).and(outcome)
     }
+}
+
+/// Returns the names of the data file of an action, and of the file with its deletion vector.
+fn names_in(action: &Value) -> impl Iterator<Item = String> + use<> {
+    let paths = [action["path"].as_str().map(replay::decode_path), vectors::path_of(&action["deletionVector"])];
+    paths.into_iter().flatten().map(|path| paths::file_name(&path).to_owned())
 }
 
 fn removed_ms(remove: &Value) -> i64 {

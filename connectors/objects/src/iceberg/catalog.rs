@@ -29,6 +29,9 @@ pub struct Iceberg {
     /// URL, client id, secret and scope.
     pub(super) oauth: Option<[String; 4]>,
     pub(super) storage: Vec<(String, String)>,
+    /// The service of AWS for which requests are signed.
+    #[cfg(feature = "s3")]
+    pub(super) signing_name: Option<&'static str>,
 }
 
 impl fmt::Debug for Iceberg {
@@ -42,6 +45,8 @@ pub(super) struct Catalog {
     settings: Iceberg,
     agent: Agent,
     token: Option<String>,
+    #[cfg(feature = "s3")]
+    signer: Option<crate::aws::AwsClient>,
     /// What all URLs begin with.
     base: String,
     namespace: Vec<String>,
@@ -108,6 +113,11 @@ impl Catalog {
             settings: settings.clone(),
             agent,
             token: None,
+            #[cfg(feature = "s3")]
+            signer: settings
+                .signing_name
+                .map(|service| crate::aws::AwsClient::open(service, &settings.storage))
+                .transpose()?,
             base,
             namespace,
             separator: "\u{1f}".into(),
@@ -146,7 +156,7 @@ impl Catalog {
 
     /// Returns `None` if the table does not exist.
     pub(super) fn load(&mut self) -> Result<Option<Metadata>> {
-        let answer = self.send(&format!("{}?snapshots=refs", self.table()), None)?;
+        let answer = self.send(&self.table(), None)?;
         if answer.status == 404 {
             let is_catalog = serde_json::from_slice::<Value>(&answer.body).is_ok_and(|body| body["error"].is_object());
             let gateway = Error::new(ErrorKind::Retry, "a server in front of the catalog answers with status 404");
@@ -195,12 +205,13 @@ impl Catalog {
         if let Some(token) = &self.token {
             request = request.header("authorization", format!("Bearer {token}"));
         }
-        Answer::of(match body {
-            None => self.agent.run(request.body(()).map_err(|_| malformed())?),
-            Some(body) => {
-                let request = request.method("POST").header("content-type", "application/json");
-                self.agent.run(request.body(body.to_string()).map_err(|_| malformed())?)
-            }
-        })
+        if body.is_some() {
+            request = request.method("POST").header("content-type", "application/json");
+        }
+        #[cfg_attr(not(feature = "s3"), expect(unused_mut, reason = "nothing signs it"))]
+        let mut request = request.body(body.map(Value::to_string).unwrap_or_default()).map_err(|_| malformed())?;
+        #[cfg(feature = "s3")]
+        self.signer.iter().try_for_each(|signer| signer.sign(&mut request))?;
+        Answer::of(if body.is_some() { self.agent.run(request) } else { self.agent.run(request.map(drop)) })
     }
 }

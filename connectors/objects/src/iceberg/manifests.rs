@@ -2,6 +2,7 @@
 //!
 //! The numbers of the fields are those of the specification. The two schemas at the end name them.
 
+use std::collections::BTreeMap;
 use std::path::Path;
 
 use arrow_schema::{DataType, Field};
@@ -15,8 +16,8 @@ use super::metadata::{Metadata, Plan, id_of, url_of};
 use crate::files::ObjectFiles;
 use crate::table::scalar::{Scalar, Statistics};
 use crate::table::schema::elements;
-use crate::table::transform::{decimal_bytes, shortest_bytes};
-use crate::table::{DataFile, LiveFiles, Replaced, now_ms, random, unsupported};
+use crate::table::transform::{Transform, decimal_bytes, shortest_bytes};
+use crate::table::{DataFile, LiveFile, LiveFiles, Replaced, Rest, now_ms, random, unsupported};
 
 /// Default of `commit.manifest.min-count-to-merge`.
 const MERGE_MANIFESTS: u64 = 100;
@@ -81,14 +82,18 @@ impl<'a> NewSnapshot<'a> {
                 manifest.entry(id).or_insert(Number(0));
             }
         }
-        let mut entries: Vec<Record> = data.iter().map(|file| new.entry(file)).collect();
-        if !replaced.is_empty() {
-            entries.extend(new.take_replaced(&mut manifests, replaced)?);
+        // A file that is written again keeps the partitioning of its original, and a manifest has only one.
+        let mut by_spec =
+            if replaced.is_empty() { BTreeMap::new() } else { new.take_replaced(&mut manifests, replaced)? };
+        let own = by_spec.entry(metadata.0["default-spec-id"].as_i64().unwrap_or(0)).or_default();
+        own.splice(..0, data.iter().map(|file| new.entry(file)));
+        if !own.is_empty() {
+            own.extend(new.take_small(&mut manifests)?);
         }
-        if !entries.is_empty() {
-            entries.extend(new.take_small(&mut manifests)?);
-            manifests.insert(0, new.write_manifest(&entries)?);
+        for (spec, entries) in by_spec.iter().filter(|(_, entries)| !entries.is_empty()) {
+            manifests.insert(0, new.write_manifest(metadata.spec(&json!(spec)), entries)?);
         }
+        let entries = Vec::from_iter(by_spec.into_values().flatten());
         let header = [
             ("snapshot-id", id.to_string()),
             ("parent-snapshot-id", parent["snapshot-id"].to_string()),
@@ -133,19 +138,24 @@ impl<'a> NewSnapshot<'a> {
         Ok((location, content.len() as i64))
     }
 
-    fn partition_fields(&self) -> impl Iterator<Item = (i64, Field)> + use<'a> {
-        let (fields, layout) = (elements(&self.metadata.partition_spec()["fields"]), &self.plan.layout);
-        fields.iter().zip(&layout.partition_by).map(|(field, (at, transform))| {
-            let source = Field::clone(&layout.fields[*at]);
-            let data = transform.result(source.data_type()).expect("the layout has checked it");
-            let name = field["name"].as_str().unwrap_or_default();
-            (field["field-id"].as_i64().unwrap_or(0), source.with_name(name).with_data_type(data))
-        })
+    /// Returns the id and the column of each field of a partitioning.
+    fn partition_fields(&self, spec: &Value) -> Result<Vec<(i64, Field)>> {
+        let column = |field: &Value| {
+            let source = self.plan.layout.fields.iter().find(|own| field["source-id"] == id_of(own))?;
+            let data = Transform::parse(field["transform"].as_str()?)?.result(source.data_type())?;
+            Some((
+                field["field-id"].as_i64()?,
+                Field::clone(source).with_name(field["name"].as_str()?).with_data_type(data),
+            ))
+        };
+        let fields = elements(&spec["fields"]).iter().map(column).collect::<Option<_>>();
+        fields.ok_or_else(|| unsupported("files that are partitioned by a column which the records lack"))
     }
 
     fn entry(&self, file: &DataFile) -> Record {
-        let values = file.partition.iter().map(|value| value.as_ref().map_or(Null, datum));
-        self.entry_in(file, self.partition_fields().map(|(id, _)| id).zip(values).collect())
+        let ids =
+            elements(&self.metadata.partition_spec()["fields"]).iter().filter_map(|field| field["field-id"].as_i64());
+        self.entry_in(file, ids.zip(file.partition.iter().map(|value| value.as_ref().map_or(Null, datum))).collect())
     }
 
     fn entry_in(&self, file: &DataFile, partition: Record) -> Record {
@@ -176,15 +186,16 @@ impl<'a> NewSnapshot<'a> {
             .collect()
     }
 
-    /// Removes the manifests with replaced files or without any, and returns the entries that take their place.
-    fn take_replaced(&self, manifests: &mut Vec<Record>, replaced: &Replaced) -> Result<Vec<Record>> {
-        let mut taken = Vec::new();
+    /// Removes the manifests with replaced files or without any, and returns the entries that take their place, by partitioning.
+    fn take_replaced(&self, manifests: &mut Vec<Record>, replaced: &Replaced) -> Result<BTreeMap<i64, Vec<Record>>> {
+        let mut by_spec = BTreeMap::<_, Vec<_>>::new();
         for manifest in std::mem::take(manifests) {
             let entries = entries_of(self.files, self.metadata, &manifest)?;
             if !entries.iter().any(|(path, _)| replaced.contains_key(path)) {
                 manifests.extend((!entries.is_empty()).then_some(manifest));
                 continue;
             }
+            let taken = by_spec.entry(number(&manifest, SPEC_ID)).or_default();
             for (path, mut entry) in entries {
                 // Other programs let an entry inherit these numbers.
                 entry.retain(|_, value| *value != Null);
@@ -192,16 +203,16 @@ impl<'a> NewSnapshot<'a> {
                     entry.entry(id).or_insert(Number(number(&manifest, inherited)));
                 }
                 entry.insert(STATUS, Number(EXISTING));
-                if let Some(rest) = replaced.get(&path) {
+                if let Some(replacement) = replaced.get(&path) {
                     entry.extend([(STATUS, Number(DELETED)), (1, Number(self.id))]);
-                    taken.extend(
-                        rest.iter().map(|rest| self.entry_in(rest, inner(inner(&entry, DATA_FILE), PARTITION).clone())),
-                    );
+                    if let Rest::File(rest) = &replacement.rest {
+                        taken.push(self.entry_in(rest, inner(inner(&entry, DATA_FILE), PARTITION).clone()));
+                    }
                 }
                 taken.push(entry);
             }
         }
-        Ok(taken)
+        Ok(by_spec)
     }
 
     /// Removes this sink's small manifests if there are many, and returns their entries. Otherwise each commit adds one for ever.
@@ -234,8 +245,8 @@ impl<'a> NewSnapshot<'a> {
     }
 
     /// Returns the manifest's record for the list.
-    fn write_manifest(&mut self, entries: &[Record]) -> Result<Record> {
-        let spec = self.metadata.partition_spec();
+    fn write_manifest(&mut self, spec: &Value, entries: &[Record]) -> Result<Record> {
+        let fields = self.partition_fields(spec)?;
         let header = [
             ("schema", self.plan.schema.to_string()),
             ("schema-id", self.plan.schema["schema-id"].to_string()),
@@ -244,7 +255,7 @@ impl<'a> NewSnapshot<'a> {
             ("format-version", "2".into()),
             ("content", "data".into()),
         ];
-        let schema = manifest_schema(self.partition_fields());
+        let schema = manifest_schema(fields.iter().cloned());
         let (location, bytes) = self.put(format!("{OWN}{:032x}{CURRENT}", random()?), &schema, &header, entries)?;
         let with = |status| entries.iter().filter(move |entry| number(entry, STATUS) == status);
         let rows =
@@ -263,7 +274,7 @@ impl<'a> NewSnapshot<'a> {
             (513, rows(EXISTING)),
             (514, rows(DELETED)),
         ];
-        let partitions = self.partition_fields().map(|(id, field)| {
+        let partitions = fields.into_iter().map(|(id, field)| {
             let values = entries.iter().filter_map(|entry| inner(inner(entry, DATA_FILE), PARTITION).get(&id));
             let (nulls, values): (Vec<&Datum>, _) = values.partition(|value| **value == Null);
             let [min, max] = [values.iter().min(), values.iter().max()]
@@ -308,12 +319,10 @@ pub(super) fn live_files(files: &ObjectFiles, metadata: &Metadata) -> Result<Liv
     let mut live = LiveFiles::new();
     for manifest in manifests_of(files, metadata)? {
         let entries = entries_of(files, metadata, &manifest)?;
-        if !entries.is_empty()
-            && (number(&manifest, 517) != 0 || metadata.partition_spec()["spec-id"] != number(&manifest, SPEC_ID))
-        {
-            return Err(unsupported("delete files or an earlier partitioning with an upsert"));
+        if !entries.is_empty() && number(&manifest, 517) != 0 {
+            return Err(unsupported("delete files with an upsert"));
         }
-        live.extend(entries.into_iter().map(|(path, _)| (path, Value::Null)));
+        live.extend(entries.into_iter().map(|(path, _)| (path, LiveFile::default())));
     }
     Ok(live)
 }

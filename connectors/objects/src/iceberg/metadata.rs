@@ -40,7 +40,11 @@ impl Metadata {
     }
 
     pub(super) fn partition_spec(&self) -> &Value {
-        find(&self.0["partition-specs"], "spec-id", &self.0["default-spec-id"])
+        self.spec(&self.0["default-spec-id"])
+    }
+
+    pub(super) fn spec(&self, id: &Value) -> &Value {
+        find(&self.0["partition-specs"], "spec-id", id)
     }
 
     /// Returns the folder for new `data` or `metadata` files, relative to the table. Unless it is empty, it ends with a slash.

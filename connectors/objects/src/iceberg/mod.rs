@@ -17,9 +17,11 @@ mod metadata;
 
 use std::path::Path;
 use std::path::PathBuf;
+use std::sync::Arc;
 
 use millpond_connector::files::FileStore;
-use millpond_connector::sink::{EncodedSink, ValueOnly};
+use millpond_connector::sink::{EncodeTexts, EncodedSink, MirrorAll, ValueOnly};
+use millpond_connector::source::{ColumnKind, Origin, TextRow};
 use millpond_connector::{Error, ErrorKind, Result};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
@@ -30,7 +32,9 @@ pub use self::catalog::Iceberg;
 use self::manifests::NewSnapshot;
 use self::metadata::Metadata;
 use crate::shape::Shape;
+use crate::table::database::{self, Place};
 use crate::table::scalar::Partition;
+use crate::table::writer::Open;
 use crate::table::{Commit, Definition, Layout, LiveFiles, Log, Marks, now_ms, random};
 use crate::{ObjectFiles, ObjectSink, Parquet, TableSink};
 
@@ -51,7 +55,8 @@ use crate::{ObjectFiles, ObjectSink, Parquet, TableSink};
 pub type IcebergSink<T> = TableSink<T, Iceberg>;
 
 impl<T> TableSink<T, Iceberg> {
-    /// Writes to the table `NAMESPACE.NAME` of the catalog at a URL, which ends before `/v1`. Does not connect.
+    /// Writes to the table `NAMESPACE.NAME` of the catalog at a URL, which ends before `/v1`. For a mirror of all tables, name
+    /// only the namespace. Does not connect.
     pub fn to(catalog: impl Into<String>, table: impl Into<String>) -> Self {
         TableSink::new(Iceberg { url: catalog.into(), table: table.into(), ..Iceberg::default() })
     }
@@ -80,6 +85,14 @@ impl<T> TableSink<T, Iceberg> {
         self
     }
 
+    /// Signs the requests to the catalog for a service of AWS, `glue` or `s3tables`, with the credentials and the region of the table's
+    /// files. Needs the feature `s3`.
+    #[cfg(feature = "s3")]
+    pub fn aws_signing_name(mut self, service: &'static str) -> Self {
+        self.format.signing_name = Some(service);
+        self
+    }
+
     /// Sets an option of the client that writes the table's files, as [`ObjectFiles::setting`] does. Default: the environment.
     pub fn storage_setting(mut self, key: impl Into<String>, value: impl Into<String>) -> Self {
         self.format.storage.push((key.into(), value.into()));
@@ -92,12 +105,40 @@ impl<T: Serialize + DeserializeOwned + 'static> EncodedSink<T, ValueOnly> for Ta
     type Encoder = Parquet<T>;
 
     fn into_parts(self) -> (ObjectSink, Parquet<T>) {
-        let (settings, definition) = (self.format.clone(), self.definition.clone());
-        self.build(
-            format!("Iceberg table {}", settings.table),
-            Box::new(move |shape| open(&settings, &definition, shape)),
+        let (name, open) = opener(self.format.clone(), self.definition.clone());
+        self.build(name, open)
+    }
+}
+
+/// Each table gets one of its name in the sink's namespace.
+impl MirrorAll for TableSink<TextRow, Iceberg> {
+    type Sink = ObjectSink;
+
+    fn into_mirror_of(self, origin: Arc<dyn Origin>) -> Result<(ObjectSink, EncodeTexts)> {
+        let namespace = Namespace(self.format.clone(), self.definition.clone());
+        self.build_all(format!("Iceberg namespace {}", namespace.0.table), origin, Box::new(namespace))
+    }
+}
+
+struct Namespace(Iceberg, Definition);
+
+impl Place for Namespace {
+    fn table(&self, name: &str) -> (String, Open) {
+        opener(
+            Iceberg { table: format!("{}.{}", self.0.table, name.replace('.', "_")), ..self.0.clone() },
+            self.1.clone(),
         )
     }
+
+    /// Only a table has a location.
+    fn staging(&self) -> Result<ObjectFiles> {
+        let shape = database::encoder(&[("unused".into(), ColumnKind::Bool, false)], &[]).shape()?;
+        Ok(self.table("millpond_staging").1(&shape)?.files().clone())
+    }
+}
+
+fn opener(settings: Iceberg, definition: Definition) -> (String, Open) {
+    (format!("Iceberg table {}", settings.table), Box::new(move |shape| open(&settings, &definition, shape)))
 }
 
 struct IcebergLog {

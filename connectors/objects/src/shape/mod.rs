@@ -109,6 +109,18 @@ impl Shape {
         Shape::new(Columns::from_description(columns.as_bytes())?, &types, &key, &choices)
     }
 
+    /// Returns a shape whose new columns of these names get timestamps without a zone, if they would get one with a zone.
+    #[cfg(feature = "tables")]
+    pub(crate) fn with_local_timestamps(&self, names: impl Iterator<Item = String>) -> Result<Self> {
+        let Description(columns, types, key, mut choices) = Description::decode(&self.description)?;
+        for name in names {
+            if let Some(Chosen::Type(to @ ColumnType::Timestamp)) = choices.get_mut(&name) {
+                *to = ColumnType::LocalTimestamp;
+            }
+        }
+        Shape::new(Columns::from_description(columns.as_bytes())?, &types, &key, &choices)
+    }
+
     /// Returns the shape of the staged records of a Parquet sink, and the columns of its file. Without declared types, a file has
     /// unsigned numbers, and `nullable` can allow records that lack fields.
     pub(crate) fn of_file(

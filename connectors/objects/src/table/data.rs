@@ -6,10 +6,12 @@ use std::path::Path;
 use arrow_array::RecordBatch;
 use arrow_schema::SchemaRef;
 use bytes::Bytes;
+use millpond_columns::vectors::{self, Deleted};
 use millpond_connector::files::FileStore;
 use millpond_connector::{BoxError, Error, ErrorKind, Result};
 use parquet::arrow::ArrowWriter;
-use parquet::arrow::arrow_reader::{ArrowReaderOptions, ParquetRecordBatchReaderBuilder};
+use parquet::arrow::arrow_reader::ParquetRecordBatchReaderBuilder;
+use serde_json::Value;
 
 use super::keys::Keys;
 use super::scalar::{Partition, Statistics, split};
@@ -145,14 +147,43 @@ pub(crate) fn check_exists(files: &ObjectFiles, path: &str) -> Result<()> {
 
 /// Fetches a Parquet file of the table.
 pub(crate) fn open(files: &ObjectFiles, path: &str) -> Result<ParquetRecordBatchReaderBuilder<Bytes>> {
-    let gone = || Error::new(ErrorKind::Retry, format!("another program has deleted {path}"));
-    let content = Bytes::from(files.read(path)?.ok_or_else(gone)?);
-    // Otherwise the types depend on the program that has written it.
-    let options = ArrowReaderOptions::new().with_skip_arrow_metadata(true);
-    ParquetRecordBatchReaderBuilder::try_new_with_options(content, options).map_err(|error| unreadable(path, error))
+    files.check_cancelled()?;
+    crate::source::open(Bytes::from(fetch(files, path)?)).map_err(|error| unreadable(path, error))
+}
+
+fn fetch(files: &ObjectFiles, path: &str) -> Result<Vec<u8>> {
+    files.read(path)?.ok_or_else(|| Error::new(ErrorKind::Retry, format!("another program has deleted {path}")))
+}
+
+/// Returns the rows of a file that are not deleted.
+pub(crate) fn live_rows<'a>(
+    file: ParquetRecordBatchReaderBuilder<Bytes>,
+    path: &'a str,
+    deleted: &'a Deleted,
+) -> Result<impl Iterator<Item = Result<RecordBatch>> + 'a> {
+    let mut first = 0;
+    let batches = file.build().map_err(|error| unreadable(path, error))?;
+    Ok(batches.map(move |rows| vectors::without(deleted, &mut first, rows.map_err(|error| unreadable(path, error))?)))
+}
+
+pub(crate) fn read_vector(files: &ObjectFiles, descriptor: &Value) -> Result<Deleted> {
+    vectors::read(descriptor, |path| fetch(files, path))
+}
+
+/// Stores vectors in one new file, and returns their descriptors.
+pub(super) fn write_vectors<'v>(
+    files: &ObjectFiles,
+    folder: &str,
+    all: impl Iterator<Item = &'v Deleted>,
+) -> Result<Vec<Value>> {
+    let (path, content, descriptors) = vectors::write(folder, super::random()?, all);
+    files.write_once(Path::new(&path), &content).map(|_| descriptors)
 }
 
 pub(crate) fn unreadable(path: &str, error: impl Into<BoxError>) -> Error {
-    Error::new(ErrorKind::Restore, format!("{path} is damaged, or compressed otherwise than with Snappy or Zstandard"))
-        .with_source(error)
+    Error::new(
+        ErrorKind::Restore,
+        format!("{path} is damaged, or compressed otherwise than with Snappy, Zstandard or gzip"),
+    )
+    .with_source(error)
 }

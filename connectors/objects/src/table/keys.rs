@@ -2,9 +2,8 @@
 
 use std::collections::HashSet;
 
-use arrow_array::{BooleanArray, RecordBatch};
-use arrow_schema::DataType;
-use arrow_schema::TimeUnit::Microsecond;
+use arrow_array::RecordBatch;
+use arrow_schema::{DataType, Field, Fields};
 use arrow_select::filter::filter_record_batch;
 use millpond_connector::{Error, ErrorKind, Result};
 use serde::Serialize;
@@ -17,10 +16,31 @@ use crate::shape::Shape;
 
 pub(super) type Key = Vec<Option<Scalar<'static>>>;
 
+#[derive(Clone, PartialEq)]
+pub(super) struct KeyColumn {
+    name: String,
+    /// By which Iceberg finds it, whatever its name is.
+    id: Option<String>,
+    /// Whether files contain it.
+    is_stored: bool,
+}
+
+fn id_of(field: &Field) -> Option<&String> {
+    field.metadata().get("PARQUET:field_id")
+}
+
+impl KeyColumn {
+    fn place_in(&self, fields: &Fields) -> Option<usize> {
+        fields.iter().position(|field| match (&self.id, id_of(field)) {
+            (Some(own), Some(id)) => own == id,
+            _ => *field.name() == self.name,
+        })
+    }
+}
+
 /// The keys that a commit writes or removes.
 pub(super) struct Keys {
-    /// The names of their columns, each with whether files contain it.
-    pub(super) columns: Vec<(String, bool)>,
+    pub(super) columns: Vec<KeyColumn>,
     pub(super) changed: HashSet<Key>,
     /// The names of the table's timestamps.
     times: Vec<String>,
@@ -29,24 +49,30 @@ pub(super) struct Keys {
 impl Keys {
     pub(super) fn new(shape: &Shape, layout: &Layout) -> Self {
         let places = shape.key.iter().filter_map(|name| shape.fields.find(name));
-        let columns = places.map(|(at, _)| (layout.fields[at].name().clone(), layout.stored.contains(&at))).collect();
+        let column = |(at, _): (usize, _)| {
+            let field: &Field = &layout.fields[at];
+            KeyColumn { name: field.name().clone(), id: id_of(field).cloned(), is_stored: layout.stored.contains(&at) }
+        };
+        let columns = places.map(column).collect();
         let times = layout.fields.iter().filter(|field| matches!(field.data_type(), DataType::Timestamp(..)));
         Keys { columns, changed: HashSet::new(), times: times.map(|field| field.name().clone()).collect() }
+    }
+
+    /// Returns where the columns of a file have parts of the key.
+    pub(super) fn places_in(&self, fields: &Fields) -> Vec<usize> {
+        self.columns.iter().filter_map(|column| column.place_in(fields)).collect()
     }
 
     /// Returns the key of each row. `partition` has the texts of the columns that a file lacks.
     pub(super) fn of(&self, rows: &RecordBatch, partition: &Value) -> Result<Vec<Key>> {
         let mut keys = vec![Key::new(); rows.num_rows()];
-        for (name, is_stored) in &self.columns {
-            let values = match (rows.column_by_name(name), partition.get(name)) {
-                // Other programs can write times in other units.
-                (Some(column), _) if matches!(column.data_type(), DataType::Timestamp(unit, _) | DataType::Time64(unit) if *unit != Microsecond) => {
-                    Vec::new()
-                }
-                (Some(column), _) => scalars(column),
-                (None, Some(text)) => vec![text.as_str().map(|text| Scalar::Text(text.into())); keys.len()],
-                (None, None) => Vec::new(),
-            };
+        for column @ KeyColumn { name, is_stored, .. } in &self.columns {
+            let values =
+                match (column.place_in(rows.schema_ref().fields()).map(|at| rows.column(at)), partition.get(name)) {
+                    (Some(column), _) => scalars(column),
+                    (None, Some(text)) => vec![text.as_str().map(|text| Scalar::Text(text.into())); keys.len()],
+                    (None, None) => Vec::new(),
+                };
             if values.len() != keys.len() {
                 let what = format!(
                     "a file of the table lacks the column `{name}` of the key, or has it in another type. Write to a new table"
@@ -76,12 +102,6 @@ impl Keys {
         let mut stays = Vec::from_iter(records.map(|(key, is_removal)| self.changed.insert(key) && !is_removal));
         stays.reverse();
         filter_record_batch(rows, &stays.into()).map_err(failed)
-    }
-
-    /// Returns the rows of a file whose keys have not changed.
-    pub(super) fn others(&self, rows: &RecordBatch, partition: &Value) -> Result<RecordBatch> {
-        let stays = Vec::from_iter(self.of(rows, partition)?.iter().map(|key| !self.changed.contains(key)));
-        filter_record_batch(rows, &BooleanArray::from(stays)).map_err(failed)
     }
 }
 

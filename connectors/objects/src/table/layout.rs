@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 
 use arrow_schema::Fields;
 use millpond_connector::{BoxError, Error, ErrorKind};
+use serde_json::Value;
 
 use super::scalar::{Partition, Statistics};
 use super::transform::Transform;
@@ -38,11 +39,40 @@ pub(crate) struct DataFile {
     pub(crate) statistics: Vec<Statistics>,
 }
 
-/// The paths of a table's data files, each with the texts of the partition columns that the file lacks, as a JSON object.
-pub(crate) type LiveFiles = BTreeMap<String, serde_json::Value>;
+/// The data files of a table, by path.
+pub(crate) type LiveFiles = BTreeMap<String, LiveFile>;
 
-/// The paths of the files that a commit removes, each with the file that has the rest of its rows, in the same partition.
-pub(crate) type Replaced = BTreeMap<String, Option<DataFile>>;
+/// What the log of a Delta table says about a file.
+#[derive(Default)]
+pub(crate) struct LiveFile {
+    /// The texts of the partition columns that the file lacks, as an object.
+    pub(crate) partition: Value,
+    /// The descriptor of its deletion vector, or null.
+    pub(crate) vector: Value,
+    pub(crate) bytes: u64,
+}
+
+/// The files that a commit removes, by path.
+pub(crate) type Replaced = BTreeMap<String, Replacement>;
+
+pub(crate) struct Replacement {
+    /// The vector that the file had. With another one, the rest is out of date.
+    pub(crate) vector: Value,
+    pub(crate) rest: Rest,
+}
+
+/// Where the rows of a removed file are that still count.
+pub(crate) enum Rest {
+    Nothing,
+    /// A new file in the same partition.
+    File(DataFile),
+    /// The same file with another deletion vector. `rows` includes the deleted ones.
+    #[cfg_attr(not(feature = "delta"), allow(dead_code, reason = "only Delta has vectors"))]
+    Marked {
+        descriptor: Value,
+        rows: u64,
+    },
+}
 
 pub(crate) fn unsupported(feature: &str) -> Error {
     Error::configuration(format!(

@@ -5,10 +5,12 @@
 //!
 //! - `sink` is what programs configure
 //! - `writer` fences, and appends each shipment once. `upsert` takes the rows out that have its `keys`
+//! - `database` has a writer for each table of a source
 //! - `schema` matches the columns of staged records with those of a table, and `layout` describes the result
 //! - `data` writes Parquet files, and `scalar` finds their statistics and, with `transform`, their partitions
 
 pub(crate) mod data;
+pub(crate) mod database;
 mod keys;
 mod layout;
 pub(crate) mod scalar;
@@ -23,7 +25,9 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use millpond_connector::{Error, ErrorKind, Result};
 
-pub(crate) use self::layout::{DataFile, Definition, Layout, LiveFiles, Replaced, failed, malformed, unsupported};
+pub(crate) use self::layout::{
+    DataFile, Definition, Layout, LiveFile, LiveFiles, Replaced, Replacement, Rest, failed, malformed, unsupported,
+};
 use self::scalar::Partition;
 use crate::files::ObjectFiles;
 use crate::shape::Shape;
@@ -107,6 +111,11 @@ pub(crate) trait Log: Send {
 
     /// Fails if the table's rows cannot be replaced.
     fn live_files(&mut self) -> Result<LiveFiles>;
+
+    /// Returns the folder for new deletion vectors, if the table wants them.
+    fn vector_folder(&self) -> Option<String> {
+        None
+    }
 
     /// Writes the next version. Returns false if there is one already, which can be this one if an answer was lost.
     fn commit(&mut self, commit: &Commit<'_>) -> Result<bool>;

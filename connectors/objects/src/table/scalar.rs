@@ -7,10 +7,10 @@ use arrow_array::cast::AsArray;
 use arrow_array::temporal_conversions::{date32_to_datetime, timestamp_us_to_datetime};
 use arrow_array::types::{
     Date32Type, Decimal128Type, Int8Type, Int16Type, Int32Type, Int64Type, Time64MicrosecondType,
-    TimestampMicrosecondType,
+    TimestampMicrosecondType, TimestampMillisecondType, TimestampNanosecondType,
 };
 use arrow_array::{Array, RecordBatch, UInt32Array};
-use arrow_schema::{DataType, FieldRef};
+use arrow_schema::{DataType, FieldRef, TimeUnit};
 use millpond_connector::Result;
 
 use super::transform::Transform;
@@ -86,10 +86,22 @@ pub(super) fn scalars<'a>(column: &'a dyn Array) -> Vec<Option<Scalar<'a>>> {
         DataType::Int32 => all(column.as_primitive::<Int32Type>(), Scalar::Int),
         DataType::Int64 => all(column.as_primitive::<Int64Type>(), Scalar::Long),
         DataType::Date32 => all(column.as_primitive::<Date32Type>(), Scalar::Date),
-        DataType::Timestamp(_, Some(_)) => all(column.as_primitive::<TimestampMicrosecondType>(), Scalar::Timestamp),
         DataType::Utf8 => all(column.as_string::<i32>(), |text: &'a str| Scalar::Text(text.into())),
-        DataType::Timestamp(..) => all(column.as_primitive::<TimestampMicrosecondType>(), Scalar::LocalTimestamp),
-        DataType::Time64(_) => all(column.as_primitive::<Time64MicrosecondType>(), Scalar::Long),
+        // Other programs can write times in other units.
+        DataType::Timestamp(unit, zone) => {
+            let of = if zone.is_some() { Scalar::Timestamp } else { Scalar::LocalTimestamp };
+            match unit {
+                TimeUnit::Second => Vec::new(),
+                TimeUnit::Millisecond => {
+                    all(column.as_primitive::<TimestampMillisecondType>(), |ms| of(ms.saturating_mul(1000)))
+                }
+                TimeUnit::Microsecond => all(column.as_primitive::<TimestampMicrosecondType>(), of),
+                TimeUnit::Nanosecond => {
+                    all(column.as_primitive::<TimestampNanosecondType>(), |ns| of(ns.div_euclid(1000)))
+                }
+            }
+        }
+        DataType::Time64(TimeUnit::Microsecond) => all(column.as_primitive::<Time64MicrosecondType>(), Scalar::Long),
         DataType::Decimal128(..) => {
             all(column.as_primitive::<Decimal128Type>(), |units| Scalar::Decimal(units.to_be_bytes()))
         }

@@ -4,14 +4,17 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use millpond_columns::{Declared, FieldType};
-use millpond_connector::sink::{Encode, EncodeRow, EncodedSink, Mirror, ValueOnly};
+use millpond_connector::sink::{Encode, EncodeRow, EncodeTexts, EncodedSink, Mirror, ValueOnly};
+use millpond_connector::source::{Origin, OriginTable};
 use millpond_connector::{Error, Result};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
 use super::Definition;
+use super::database::{Database, Encoder, Place};
 use super::keys::check_mirrored;
 use super::writer::{Open, Writer};
+use crate::format::Table;
 use crate::shape::{Chosen, ColumnType};
 use crate::{ObjectSink, Parquet};
 
@@ -43,6 +46,9 @@ pub struct TableSink<T, F> {
     pub(crate) commit_interval: Duration,
     commit_limit_bytes: Option<u64>,
     encoder: Parquet<T>,
+    is_mirror: bool,
+    is_shared: bool,
+    origin: Option<OriginTable>,
 }
 
 impl<T, F> TableSink<T, F> {
@@ -53,6 +59,9 @@ impl<T, F> TableSink<T, F> {
             commit_interval: Duration::from_secs(60),
             commit_limit_bytes: None,
             encoder: Parquet::new(),
+            is_mirror: false,
+            is_shared: false,
+            origin: None,
         }
     }
 
@@ -88,10 +97,17 @@ impl<T, F> TableSink<T, F> {
 
     /// Replaces the row with the same values in these columns, instead of appending. A mirror needs those that have the key of its table.
     ///
-    /// A commit rewrites each file that has one of its keys. To find those, the sink reads the table once after each start, and keeps
-    /// 8 bytes for each row in memory. No other program may add rows with these keys.
+    /// A commit rewrites each file that has one of its keys, or marks the rows in a Delta table with `delta.enableDeletionVectors`. To
+    /// find them, the sink reads the table once after each start, and keeps 16 bytes for each row in memory. No other program may add
+    /// rows with these keys.
     pub fn upsert<N: Into<String>>(mut self, key: impl IntoIterator<Item = N>) -> Self {
         self.encoder.key = key.into_iter().map(Into::into).collect();
+        self
+    }
+
+    /// Lets a mirror begin with a table that has rows, and leave those alone whose keys it does not have.
+    pub fn shared(mut self) -> Self {
+        self.is_shared = true;
         self
     }
 
@@ -121,15 +137,33 @@ impl<T, F> TableSink<T, F> {
     where
         T: DeserializeOwned,
     {
-        let shape = self.encoder.shape();
-        let sink = ObjectSink::table(Arc::new(Writer::new(name, shape, open)));
-        (
-            self.commit_limit_bytes
-                .into_iter()
-                .fold(sink, ObjectSink::object_limit_bytes)
-                .object_interval(self.commit_interval),
-            self.encoder,
-        )
+        let writer = Writer::new(name, self.encoder.shape(), open);
+        let writer = writer.of_mirror(self.is_mirror && !self.is_shared, self.origin.clone());
+        (self.staging(Arc::new(writer)), self.encoder)
+    }
+
+    /// Like `build`, for a mirror of all tables.
+    pub(crate) fn build_all(
+        self,
+        name: String,
+        origin: Arc<dyn Origin>,
+        place: Box<dyn Place>,
+    ) -> Result<(ObjectSink, EncodeTexts)> {
+        let Parquet { key, names, types, declared, .. } = &self.encoder;
+        if key.len() + names.len() + types.len() + self.definition.partition_by.len() > 0 || declared.is_some() {
+            return Err(Error::configuration(
+                "columns, their types, a key and partitions are for a single table. Remove them",
+            ));
+        }
+        let encoder = Encoder { origin: origin.clone(), known: Default::default() };
+        let database = Database { name, origin, place, is_shared: self.is_shared, fenced: Default::default() };
+        let encode: EncodeTexts = Box::new(move |table, row, change, out| encoder.encode(table, row, change, out));
+        Ok((self.staging(Arc::new(database)), encode))
+    }
+
+    fn staging(&self, table: Arc<dyn Table>) -> ObjectSink {
+        let sink = self.commit_limit_bytes.into_iter().fold(ObjectSink::table(table), ObjectSink::object_limit_bytes);
+        sink.object_interval(self.commit_interval)
     }
 }
 
@@ -139,6 +173,16 @@ impl<T, F> TableSink<T, F> {
     /// Says that the numbers of a field are the members of an enum. A column of text gets their names.
     pub fn enum_members(mut self, name: String, members: Vec<(i64, String)>) -> Self {
         self.encoder.members.insert(name, Chosen::Members(members));
+        self
+    }
+
+    /// Makes it the sink of a mirror. The texts in `timestamps` get a zone unless their columns in `origin` have none.
+    pub fn of_mirror(mut self, origin: Option<OriginTable>, timestamps: Vec<String>) -> Self {
+        (self.is_mirror, self.origin) = (true, origin.filter(|_| !timestamps.is_empty()));
+        for name in timestamps.into_iter().filter(|_| self.origin.is_some()) {
+            self.encoder.types.remove(&name);
+            self.encoder.members.insert(name, Chosen::Type(ColumnType::Timestamp));
+        }
         self
     }
 }
@@ -155,7 +199,7 @@ where
         if self.encoder.key.is_empty() {
             return Err(Error::configuration("name the columns that have the key of a row with `upsert`"));
         }
-        let (sink, encoder) = self.into_parts();
+        let (sink, encoder) = self.of_mirror(None, Vec::new()).into_parts();
         let encode: EncodeRow<K, T> = Box::new(move |key, row, is_removed, out| {
             check_mirrored(key, row, &encoder)?;
             out.is_removal = is_removed;

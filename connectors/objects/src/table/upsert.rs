@@ -1,4 +1,6 @@
-//! Finds the files that have the keys of a commit, and writes them again without those rows. Readers then need no delete files.
+//! Finds the rows that have the keys of a commit, and takes them out of their files.
+//!
+//! Where the table has deletion vectors, a row is only marked. Otherwise its file is written again, so readers need no delete files.
 
 use std::collections::BTreeMap;
 use std::hash::{BuildHasher, RandomState};
@@ -6,23 +8,42 @@ use std::sync::Arc;
 
 use arrow_array::RecordBatch;
 use arrow_schema::{FieldRef, Fields, Schema};
+use millpond_columns::vectors::Deleted;
 use millpond_connector::Result;
+use parquet::arrow::ProjectionMask;
 use serde_json::Value;
 
-use super::data::{NewFile, open, unreadable};
-use super::keys::Keys;
-use super::{DataFile, Layout, Log, Replaced, failed};
+use super::data::{NewFile, live_rows, open};
+use super::keys::{Key, KeyColumn, Keys};
+use super::{Layout, LiveFile, Log, Replaced, Replacement, Rest, failed};
 
-/// Which keys the files of a table may have.
+/// A file is written again when one in this many of its rows is dead.
+const DEAD_SHARE: u64 = 5;
+
+/// Where the keys are in the files of a table.
 #[derive(Default)]
 pub(super) struct Index {
-    columns: Vec<(String, bool)>,
-    hasher: RandomState,
-    /// The sorted hashes by path. A file never changes.
-    files: BTreeMap<String, Vec<u64>>,
+    columns: Vec<KeyColumn>,
+    hashers: [RandomState; 2],
+    /// By path. A file never changes.
+    files: BTreeMap<String, Known>,
+}
+
+struct Known {
+    /// The hash of each key in two parts, which are too long to collide, and the number of its row. Sorted.
+    rows: Vec<(u64, u32, u32)>,
+    /// The descriptor of `deleted`.
+    vector: Value,
+    deleted: Deleted,
+    /// The size of the vectors that were written for it since the start.
+    marked_bytes: u64,
 }
 
 impl Index {
+    fn hash(&self, key: &Key) -> (u64, u32) {
+        (self.hashers[0].hash_one(key), self.hashers[1].hash_one(key) as u32)
+    }
+
     /// Brings `replaced` up to the version of the table that was read last.
     pub(super) fn replace(
         &mut self,
@@ -37,52 +58,97 @@ impl Index {
         let live = log.live_files()?;
         self.files.retain(|path, _| live.contains_key(path) && self.columns == keys.columns);
         self.columns.clone_from(&keys.columns);
-        replaced.retain(|path, _| live.contains_key(path));
-        let mut changed = Vec::from_iter(keys.changed.iter().map(|key| self.hasher.hash_one(key)));
+        let folder = log.vector_folder();
+        replaced.retain(|path, Replacement { vector, rest }| {
+            live.get(path).is_some_and(|file| file.vector == *vector)
+                && (folder.is_some() || !matches!(rest, Rest::Marked { .. }))
+        });
+        let mut changed = Vec::from_iter(keys.changed.iter().map(|key| self.hash(key)));
         changed.sort_unstable();
-        for (path, partition) in &live {
-            if !self.files.contains_key(path) {
-                let mut hashes = Vec::new();
-                for rows in rows_of(log, path)? {
-                    hashes.extend(keys.of(&rows?, partition)?.iter().map(|key| self.hasher.hash_one(key)));
+        let mut marked = Vec::new();
+        for (path, file) in &live {
+            if replaced.contains_key(path) {
+                continue;
+            }
+            let known = self.known(log, keys, path, file)?;
+            let dead = &known.deleted | Deleted::from_iter(known.rows_with(&changed));
+            let (rows, marked_bytes) = (known.rows.len() as u64, known.marked_bytes + dead.serialized_size() as u64);
+            let rest = match dead.len() {
+                count if count == known.deleted.len() => continue,
+                count if count == rows => Rest::Nothing,
+                // Each vector repeats the one before, so a new file is also due once they have cost as much.
+                count if folder.is_some() && count * DEAD_SHARE < rows && marked_bytes < file.bytes => {
+                    known.marked_bytes = marked_bytes;
+                    marked.push((path, dead));
+                    continue;
                 }
-                hashes.sort_unstable();
-                hashes.shrink_to_fit();
-                self.files.insert(path.clone(), hashes);
-            }
-            let mut both = [&changed, &self.files[path]];
-            both.sort_by_key(|hashes| hashes.len());
-            if !replaced.contains_key(path) && both[0].iter().any(|hash| both[1].binary_search(hash).is_ok()) {
-                replaced.insert(path.clone(), rewrite(log, layout, keys, path, partition)?);
-            }
+                _ => rewrite(log, layout, path, &dead)?,
+            };
+            replaced.insert(path.clone(), Replacement { vector: file.vector.clone(), rest });
+        }
+        let Some(folder) = folder.filter(|_| !marked.is_empty()) else { return Ok(()) };
+        let descriptors = super::data::write_vectors(log.files(), &folder, marked.iter().map(|(_, dead)| dead))?;
+        for ((path, dead), descriptor) in marked.into_iter().zip(descriptors) {
+            let known = self.files.get_mut(path).expect("it was looked up above");
+            (known.vector, known.deleted) = (descriptor.clone(), dead);
+            let rest = Rest::Marked { descriptor, rows: known.rows.len() as u64 };
+            replaced.insert(path.clone(), Replacement { vector: live[path].vector.clone(), rest });
         }
         Ok(())
     }
+
+    /// Returns what is known of a file, after reading its keys or its vector if they are new.
+    fn known(&mut self, log: &dyn Log, keys: &Keys, path: &str, file: &LiveFile) -> Result<&mut Known> {
+        if !self.files.contains_key(path) {
+            let (reader, mut rows) = (open(log.files(), path)?, Vec::new());
+            let columns = ProjectionMask::roots(reader.parquet_schema(), keys.places_in(reader.schema().fields()));
+            for batch in live_rows(reader.with_projection(columns), path, &Deleted::new())? {
+                for key in keys.of(&batch?, &file.partition)? {
+                    let (high, low) = self.hash(&key);
+                    rows.push((high, low, rows.len() as u32));
+                }
+            }
+            rows.sort_unstable();
+            rows.shrink_to_fit();
+            self.files
+                .insert(path.into(), Known { rows, vector: Value::Null, deleted: Deleted::new(), marked_bytes: 0 });
+        }
+        let known = self.files.get_mut(path).expect("it was added above");
+        if known.vector != file.vector {
+            (known.deleted, known.vector) = (super::data::read_vector(log.files(), &file.vector)?, file.vector.clone());
+        }
+        Ok(known)
+    }
 }
 
-fn rows_of(log: &dyn Log, path: &str) -> Result<impl Iterator<Item = Result<RecordBatch>>> {
-    log.files().check_cancelled()?;
-    let batches = open(log.files(), path)?.build().map_err(|error| unreadable(path, error))?;
-    Ok(batches.map(move |rows| rows.map_err(|error| unreadable(path, error))))
+impl Known {
+    /// Returns the numbers of the rows with these sorted hashes.
+    fn rows_with(&self, hashes: &[(u64, u32)]) -> Vec<u64> {
+        let number = |row: &(u64, u32, u32)| u64::from(row.2);
+        if self.rows.len() < hashes.len() {
+            return self.rows.iter().filter(|row| hashes.binary_search(&(row.0, row.1)).is_ok()).map(number).collect();
+        }
+        let with = |&hash: &(u64, u32)| {
+            let first = self.rows.partition_point(|row| (row.0, row.1) < hash);
+            self.rows[first..].iter().take_while(move |row| (row.0, row.1) == hash)
+        };
+        hashes.iter().flat_map(with).map(number).collect()
+    }
 }
 
-/// Returns the file with the other rows, if there are any.
-fn rewrite(log: &dyn Log, layout: &Layout, keys: &Keys, path: &str, partition: &Value) -> Result<Option<DataFile>> {
+/// Writes the other rows of a file into a new one.
+fn rewrite(log: &dyn Log, layout: &Layout, path: &str, dead: &Deleted) -> Result<Rest> {
     // The reader drops the mark of a UUID.
     let marked = |read: &FieldRef| {
         let known = layout.fields.find(read.name()).filter(|(_, known)| known.data_type() == read.data_type());
         let marks = known.into_iter().flat_map(|(_, known)| known.metadata().clone()).chain(read.metadata().clone());
         read.as_ref().clone().with_metadata(marks.collect())
     };
-    let mut file = None;
-    for rows in rows_of(log, path)? {
-        let rows = keys.others(&rows?, partition)?;
-        if rows.num_rows() > 0 {
-            let schema = Arc::new(Schema::new(Fields::from_iter(rows.schema().fields().iter().map(marked))));
-            let rows = RecordBatch::try_new(schema.clone(), rows.columns().to_vec()).map_err(failed)?;
-            let open = file.take().map_or_else(|| NewFile::new(schema), Ok)?;
-            file.insert(open).write(&rows)?;
-        }
+    let reader = open(log.files(), path)?;
+    let schema = Arc::new(Schema::new(Fields::from_iter(reader.schema().fields().iter().map(marked))));
+    let mut file = NewFile::new(schema.clone())?;
+    for rows in live_rows(reader, path, dead)? {
+        file.write(&RecordBatch::try_new(schema.clone(), rows?.columns().to_vec()).map_err(failed)?)?;
     }
-    file.map(|file| file.finish(log.files(), log.path_beside(path)?, Vec::new())).transpose()
+    file.finish(log.files(), log.path_beside(path)?, Vec::new()).map(Rest::File)
 }

@@ -4,7 +4,10 @@ use std::fmt;
 use std::ops::RangeInclusive;
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
 
+use millpond_connector::cluster::Peers;
+use millpond_connector::remedy::SHARED;
 use millpond_connector::sink::{Records, SinkStart};
+use millpond_connector::source::{ColumnKind, OriginTable};
 use millpond_connector::{Error, ErrorKind, Inherited, Result};
 
 use super::keys::Keys;
@@ -12,6 +15,7 @@ use super::upsert::Index;
 use super::{Commit, DataFile, Layout, Log, Marks, Replaced, UNCOMMITTED_LIMIT_MS, data, now_ms, race};
 use crate::files::ObjectFiles;
 use crate::format::{Stage, Table};
+use crate::outbox::Outbox;
 use crate::parquet::frames;
 use crate::shape::Shape;
 
@@ -21,6 +25,10 @@ pub(crate) type Open = Box<dyn Fn(&Shape) -> Result<Box<dyn Log>> + Send + Sync>
 pub(crate) struct Writer {
     name: String,
     shape: Result<Shape, Arc<Error>>,
+    /// A mirror does not begin with the rows of others.
+    refuses_rows: bool,
+    /// The table in a database that says which timestamps have no zone, and the shape with its answer.
+    origin: Option<(OriginTable, OnceLock<Shape>)>,
     open: Open,
     fenced: Mutex<Option<Fenced>>,
     /// The client of `fenced`, which can be cancelled while that is locked.
@@ -50,7 +58,7 @@ struct Written {
     replaced: Replaced,
 }
 
-fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+pub(super) fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
     mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
@@ -59,6 +67,8 @@ impl Writer {
         Writer {
             name,
             shape: shape.map_err(Arc::new),
+            refuses_rows: false,
+            origin: None,
             open,
             fenced: Mutex::default(),
             client: Mutex::default(),
@@ -73,29 +83,76 @@ impl Writer {
         })
     }
 
-    fn take_over(&self, start: &SinkStart, task: u32, stage: &Stage<'_>) -> Result<Fenced> {
-        let (shape, writer) = (self.shape()?, format!("millpond/{}/{}", start.application, start.name));
+    pub(super) fn of_mirror(self, refuses_rows: bool, origin: Option<OriginTable>) -> Self {
+        Writer { refuses_rows, origin: origin.map(|origin| (origin, OnceLock::new())), ..self }
+    }
+
+    /// Returns the shape from which new columns are made.
+    fn new_shape(&self) -> Result<&Shape> {
+        let (shape, Some((origin, typed))) = (self.shape()?, &self.origin) else { return self.shape() };
+        if let Some(typed) = typed.get() {
+            return Ok(typed);
+        }
+        let columns = origin.describe()?.into_iter().flat_map(|table| table.columns);
+        let shape = shape
+            .with_local_timestamps(columns.filter(|of| of.kind == ColumnKind::LocalTimestamp).map(|of| of.name))?;
+        Ok(typed.get_or_init(|| shape))
+    }
+
+    /// Like [`Table::fence`]. `staged_ms` returns the newest batch that is staged. With `may_be_new`, the table need not have earlier ones.
+    pub(super) fn fence_after(
+        &self,
+        start: &SinkStart,
+        task: u32,
+        staged_ms: &dyn Fn() -> Result<u64>,
+        outbox: Option<&Outbox>,
+        may_be_new: bool,
+    ) -> Result<()> {
+        self.cancel();
+        self.inherited.get_or_init(|| start.inherited());
+        let fenced =
+            self.take_over(start, task, staged_ms, outbox, may_be_new).map_err(|error| error.context(&self.name))?;
+        *lock(&self.client) = Some(fenced.log.files().clone());
+        *lock(&self.fenced) = Some(fenced);
+        Ok(())
+    }
+
+    fn take_over(
+        &self,
+        start: &SinkStart,
+        task: u32,
+        staged_ms: &dyn Fn() -> Result<u64>,
+        outbox: Option<&Outbox>,
+        may_be_new: bool,
+    ) -> Result<Fenced> {
+        let writer_in = |application: &String| format!("millpond/{application}/{}", start.name);
+        let (shape, writer, peers) = (self.new_shape()?, writer_in(&start.application), start.shared.get::<Peers>());
         let mut log = (self.open)(shape)?;
         let marks = race(&log.files().clone(), || {
             log.refresh()?;
             *lock(&self.layout) = Some(log.layout(shape)?);
-            if !shape.key.is_empty() {
-                log.live_files()?;
-            }
+            let has_rows = !shape.key.is_empty() && !log.live_files()?.is_empty();
             let before = log.marks(&writer);
             start.check_epoch(before.epoch)?;
             // Read after the table: the last owner may still commit, and it stages before it appends.
-            let staged_ms = (stage.cursor)()?.map_or(0, |cursor| cursor.batch.as_ms());
+            let staged_ms = staged_ms()?;
             // Nothing is staged before the first fence.
-            if staged_ms > 0 && before.fence == 0 {
+            if staged_ms > 0 && before.fence == 0 && !may_be_new {
                 return Err(lost(&writer));
             }
-            let known_fences = stage.outbox.map_or(Ok(u64::MAX), |outbox| outbox.fences())?;
+            let is_first =
+                peers.ids().iter().chain([&start.application]).all(|id| log.marks(&writer_in(id)).fence == 0);
+            if self.refuses_rows && has_rows && is_first {
+                return Err(Error::configuration(format!(
+                    "the table has rows, and those that the source lacks would stay for good. Empty it, or keep them with {SHARED}"
+                )));
+            }
+            let known_fences = outbox.map_or(Ok(u64::MAX), |outbox| outbox.fences())?;
             if before.batch_ms > staged_ms || before.fence > known_fences {
                 return Err(newer(&writer));
             }
             let marks = Marks { epoch: before.epoch.max(start.epoch), fence: before.fence + 1, ..before };
-            if let Some(outbox) = stage.outbox.filter(|_| marks.fence > known_fences) {
+            if let Some(outbox) = outbox.filter(|_| marks.fence > known_fences) {
                 outbox.set_fences(marks.fence)?;
             }
             Ok(log
@@ -133,11 +190,11 @@ impl Table for Writer {
     }
 
     fn files(&self) -> Result<ObjectFiles> {
-        Ok((self.open)(self.shape()?).map_err(|error| error.context(&self.name))?.files().clone())
+        Ok((self.open)(self.new_shape()?).map_err(|error| error.context(&self.name))?.files().clone())
     }
 
     fn check_columns(&self) -> Result<()> {
-        let shape = self.shape()?;
+        let shape = self.new_shape()?;
         let layout = (self.open)(shape).and_then(|mut log| log.refresh().and_then(|()| log.layout(shape)));
         layout.map(drop).map_err(|error| error.context(&self.name))
     }
@@ -151,12 +208,8 @@ impl Table for Writer {
     }
 
     fn fence(&self, start: &SinkStart, task: u32, stage: &Stage<'_>) -> Result<()> {
-        self.cancel();
-        self.inherited.get_or_init(|| start.inherited());
-        let fenced = self.take_over(start, task, stage).map_err(|error| error.context(&self.name))?;
-        *lock(&self.client) = Some(fenced.log.files().clone());
-        *lock(&self.fenced) = Some(fenced);
-        Ok(())
+        let staged_ms = || Ok((stage.cursor)()?.map_or(0, |cursor| cursor.batch.as_ms()));
+        self.fence_after(start, task, &staged_ms, stage.outbox, false)
     }
 
     fn append(&self, batches_ms: RangeInclusive<u64>, staged: &mut dyn Iterator<Item = Result<Vec<u8>>>) -> Result<()> {

@@ -25,13 +25,13 @@ fn a_delta_table_with_an_unsupported_feature_is_refused_by_name() {
 }
 
 #[test]
-fn a_table_with_deletion_vectors_takes_rows_and_is_left_to_the_upkeep_of_others() {
+fn a_table_with_deletion_vectors_takes_rows_and_gets_checkpoints() {
     let (table, machine) = (Table::delta(), Machine::new());
     table.python("create(properties={'delta.enableDeletionVectors': 'true', 'delta.checkpointInterval': '1'})");
     let mut started = machine.start(sink!(table)).unwrap();
     started.commit_each(0..5);
     assert_eq!(ids_in(&table.python("orders(duck)")), [0, 1, 2, 3, 4]);
-    assert_eq!(table.python("print(actions('remove'), glob.glob(DELTA + '/_delta_log/*[1-9].checkpoint*'))"), "[] []");
+    table.wait_for("glob.glob(DELTA + '/_delta_log/*[1-9].checkpoint*')");
     drop(started);
     table.python("table().delete('id = 1'); table().create_checkpoint()");
     machine.start(sink!(table)).unwrap().commit_each(5..6);

@@ -60,7 +60,10 @@ fn lost_requests_lost_answers_and_expired_tokens_double_nothing_on_s3() {
     );
     started.commit_each(4..5);
     assert!(link.has_lost());
-    link.answer(b"snapshots=refs", "HTTP/1.1 404 No route\r\nconnection: close\r\ncontent-length: 0\r\n\r\n");
+    link.answer(
+        b"GET /v1/namespaces/shop/tables/",
+        "HTTP/1.1 404 No route\r\nconnection: close\r\ncontent-length: 0\r\n\r\n",
+    );
     let outcome = started.commit(&[order(5)]).map_err(|error| error.kind());
     assert!(link.has_lost() && matches!(outcome, Ok(()) | Err(ErrorKind::Retry)), "{outcome:?}");
     started.commit(&[]).unwrap();

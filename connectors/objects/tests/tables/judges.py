@@ -86,6 +86,18 @@ def append(id):
     deltalake.write_deltalake(DELTA, rows, mode="append") if DELTA else table().append(rows)
 
 
+def compact_as_int96():
+    """Does what Spark's OPTIMIZE does by default."""
+    import pyarrow.parquet
+
+    t, path = table(), DELTA + "/part-0.parquet"
+    pyarrow.parquet.write_table(pyarrow.parquet.read_table(t.file_uris()), path, use_deprecated_int96_timestamps=True, store_schema=False)
+    commit = [{"remove": {"path": os.path.basename(uri), "deletionTimestamp": 2**41, "dataChange": False}} for uri in t.file_uris()]
+    commit += [{"add": {"path": "part-0.parquet", "partitionValues": {}, "size": os.path.getsize(path), "modificationTime": 0, "dataChange": False}}]
+    with open(f"{DELTA}/_delta_log/{t.version() + 1:020}.json", "x") as file:
+        file.writelines(json.dumps(action) + "\n" for action in commit)
+
+
 def check_partitions():
     """Computes the partition values of files with one row, and searches for each. Prints their number."""
     from pyarrow import parquet

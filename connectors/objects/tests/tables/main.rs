@@ -7,6 +7,7 @@ mod delta;
 mod iceberg;
 mod kills;
 mod partitions;
+mod shared;
 mod support;
 mod upserts;
 mod values;

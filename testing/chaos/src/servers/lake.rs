@@ -11,7 +11,7 @@ use crate::broker::{Error, ErrorKind, Result};
 use crate::install::{Jars, cache_directory, finish_within, once};
 
 /// Raise it when `PACKAGES` or `lake.xml` change.
-const EDITION: &str = "1";
+const EDITION: &str = "2";
 const PACKAGES: [&str; 5] =
     ["deltalake==1.7.0", "duckdb==1.5.5", "duckdb-extension-delta==1.5.5", "pyarrow==27.0.0", "pyiceberg==0.12.0"];
 

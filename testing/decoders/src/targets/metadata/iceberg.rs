@@ -10,6 +10,7 @@ mod manifests;
 #[path = "../../../../../connectors/objects/src/iceberg/metadata.rs"]
 mod metadata;
 
+use crate::table::{Replacement, Rest};
 use std::collections::BTreeSet;
 
 use serde_json::{Value, json};
@@ -78,8 +79,8 @@ pub(super) fn snapshots(bytes: &[u8]) {
     let write = |table: &Metadata| {
         within(16 << 20, bytes, |_| {
             let live = manifests::live_files(&files, table).unwrap_or_default();
-            let _ =
-                NewSnapshot::write(&files, table, &plan, &data, &live.into_keys().map(|path| (path, None)).collect());
+            let removed = |path| (path, Replacement { vector: Default::default(), rest: Rest::Nothing });
+            let _ = NewSnapshot::write(&files, table, &plan, &data, &live.into_keys().map(removed).collect());
             NewSnapshot::write(&files, table, &plan, &data, &Default::default())
         })
     };
