@@ -8,7 +8,7 @@ use millpond_chaos::read_committed;
 #[test]
 fn only_a_removal_is_a_tombstone() {
     let (broker, place) = (KafkaBroker::shared(), tempfile::tempdir().unwrap());
-    broker.create_topic("table-copy", 1, &[]).unwrap();
+    broker.create_topic("table-copy", 1, &[("cleanup.policy", "compact")]).unwrap();
     for row in [Some(Some(7)), Some(None), None] {
         let (pusher, source) = channel::<(String, Option<Option<u8>>)>();
         let builder = StreamingContext::builder("table-copy").directory(place.path()).graceful_stop_timeout(minutes(2));

@@ -22,6 +22,8 @@ pub(crate) struct Limits {
     /// `max.message.bytes`, which is for a batch of records after compression.
     pub(crate) bytes: Option<u64>,
     pub(crate) is_compacted: bool,
+    /// Its retention removes records that no other has replaced.
+    pub(crate) expires: bool,
 }
 
 impl Limits {
@@ -31,8 +33,9 @@ impl Limits {
             tracing::warn!(%error, "cannot read the size limit of topic {topic}, which needs the right DescribeConfigs on it. 1 MB is assumed");
         });
         let settings = settings.ok()?;
-        let is_compacted = settings.get("cleanup.policy").is_some_and(|policy| policy.contains("compact"));
-        Some(Limits { bytes: settings.get("max.message.bytes").and_then(|bytes| bytes.parse().ok()), is_compacted })
+        let has = |word| settings.get("cleanup.policy").is_some_and(|policy| policy.contains(word));
+        let bytes = settings.get("max.message.bytes").and_then(|bytes| bytes.parse().ok());
+        Some(Limits { bytes, is_compacted: has("compact"), expires: has("delete") })
     }
 }
 

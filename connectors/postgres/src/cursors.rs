@@ -52,6 +52,11 @@ impl Cursors {
         rows.iter().map(|row| Ok((row.get(0), self.decode(row.get(1))?.1))).collect()
     }
 
+    /// Returns whether this task or a peer has committed here, with this sink or with any.
+    pub(crate) fn has_committed(&self, session: &Session, sink: Option<&str>) -> Result<bool> {
+        Ok(self.exists(session)? && self.filled(session)?.keys().any(|name| sink.is_none_or(|sink| sink == name)))
+    }
+
     /// Returns the columns that each sink has filled, in this task and in its peers.
     pub(crate) fn filled(&self, session: &Session) -> Result<BTreeMap<String, Filled>> {
         let applications = Vec::from_iter(self.peers.ids().iter().chain([&self.application]));

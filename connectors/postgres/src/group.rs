@@ -14,8 +14,9 @@ use crate::cursors::Cursors;
 use crate::options::{Options, difference};
 use crate::session::Session;
 use crate::table::Table;
+use crate::target::Target;
 
-/// Number of prepared statements after which all are prepared again. Each set of columns has one.
+/// Number of prepared statements for a table after which all are prepared again. Each set of columns has one.
 const STATEMENTS_LIMIT: usize = 100;
 
 /// The groups of one context.
@@ -33,7 +34,8 @@ pub(crate) struct Group {
 #[derive(Default)]
 struct State {
     session: Option<Session>,
-    tables: BTreeMap<String, Table>,
+    /// In the order of the program, which is that of their statements.
+    targets: Vec<(String, Target)>,
     /// From the last fence.
     epochs: BTreeMap<String, i64>,
     committed: BTreeMap<String, Cursor>,
@@ -115,25 +117,31 @@ impl Group {
         if state.session.as_ref().is_some_and(Session::is_pooled) {
             state.roll_back();
         }
-        state.attempt(|state| {
+        let at = state.targets.iter().position(|(sink, _)| sink == name);
+        let (target, cursor) = state.attempt(|state| {
             let session = state.session()?;
-            let (mut table, mut cursors) =
-                session.on_one_server(|| Ok((Table::find(session, options)?, self.cursors.peek(session)?)))?;
-            // Another kind of sink may have had this name.
-            let remembered = serde_json::from_slice(&start.remembered).ok().filter(|_| !start.accepts_change());
-            match (state.tables.remove(name), remembered) {
-                (Some(known), _) => table.continue_from(known),
-                (None, Some(used)) => table.used = used,
-                (None, None) => {}
-            }
-            state.tables.insert(name.to_owned(), table);
-            state.knows_filled = false;
-            Ok(cursors.remove(name))
-        })
+            session.on_one_server(|| {
+                let cursor = self.cursors.peek(session)?.remove(name);
+                let (target, rows) =
+                    Target::open(session, options, start, at.map(|at| &state.targets[at].1), cursor.is_some())?;
+                // Asked after the look at the rows, which a peer may just have written. New rows of a schema replace none.
+                let sink = options.all_of.as_ref().map(|_| name.as_str());
+                match rows.filter(|_| !options.is_shared) {
+                    Some(error) if !self.cursors.has_committed(session, sink)? => Err(error),
+                    _ => Ok((target, cursor)),
+                }
+            })
+        })?;
+        match at {
+            Some(at) => state.targets[at].1 = target,
+            None => state.targets.push((name.clone(), target)),
+        }
+        state.knows_filled = false;
+        Ok(cursor)
     }
 
     pub(crate) fn remember(&self, sink: &str) -> Option<Vec<u8>> {
-        serde_json::to_vec(&self.state().tables.get(sink)?.used).ok()
+        self.state().targets.iter().find(|(name, _)| name == sink)?.1.remember()
     }
 
     /// Fences every earlier session and returns the cursor, which is final now. `seen` is the generation of the sink's last
@@ -149,7 +157,7 @@ impl Group {
                 // A follower may have connected long ago.
                 state.session = Some(Session::open_or_borrow(&self.options, &self.cursors.application)?);
             }
-            let sinks = state.tables.keys().cloned().collect();
+            let sinks = state.targets.iter().map(|(sink, _)| sink.clone()).collect();
             let fenced = state.attempt(|state| {
                 let session = state.session()?;
                 session.on_one_server(|| self.cursors.fence(session, &sinks, start))
@@ -182,11 +190,15 @@ impl Group {
     /// Tells the upserts which columns they have filled. Another task can add to them at any time.
     fn read_filled(&self, state: &mut State) -> Result<()> {
         let is_current = state.knows_filled && self.cursors.peers.ids().len() <= 1;
-        if is_current || state.tables.values().all(|table| table.filled().is_none()) {
+        if is_current || state.targets.iter().all(|(_, target)| target.single().and_then(Table::filled).is_none()) {
             return Ok(());
         }
         let mut stored = self.cursors.filled(state.session()?)?;
-        state.tables.iter_mut().for_each(|(sink, table)| table.set_filled(stored.remove(sink).unwrap_or_default()));
+        for (sink, target) in &mut state.targets {
+            if let Target::Table(table) = target {
+                table.set_filled(stored.remove(sink).unwrap_or_default());
+            }
+        }
         state.knows_filled = true;
         Ok(())
     }
@@ -196,9 +208,23 @@ impl Group {
         if !matches!(state.transaction, Transaction::Open(_)) {
             return Err(undecided());
         }
-        state.attempt(|State { session, tables, .. }| match (session, tables.get_mut(sink)) {
-            (Some(session), Some(table)) => table.write(session, records),
-            _ => Err(undecided()),
+        state.attempt(|State { session, targets, .. }| {
+            let (Some(session), Some(at)) = (session, targets.iter().position(|(name, _)| name == sink)) else {
+                return Err(undecided());
+            };
+            let (earlier, own) = targets.split_at_mut(at);
+            let table = match &mut own[0].1 {
+                Target::Schema(schema) => return schema.write(session, records),
+                Target::Table(table) => table,
+            };
+            for record in records.iter() {
+                if table.push(record.key(), record.value().unwrap_or_default(), record.note(), false) {
+                    // The foreign keys and triggers of this table may need the rows of earlier ones.
+                    send_all(session, if table.is_mirror() { &mut [] } else { earlier })?;
+                    table.send(session, false)?;
+                }
+            }
+            Ok(())
         })
     }
 
@@ -209,16 +235,17 @@ impl Group {
         if sinks.values().any(Option::is_none) {
             return Ok(());
         }
-        let prepared = state.attempt(|State { session, tables, transaction, epochs, .. }| {
+        let prepared = state.attempt(|State { session, targets, transaction, epochs, .. }| {
             let (Some(session), Transaction::Open(sinks)) = (session, transaction) else { return Err(undecided()) };
-            tables.values_mut().try_for_each(|table| table.send(session))?;
-            if session.is_pooled() {
-                tables.values_mut().for_each(Table::forget_statements);
-            }
+            send_all(session, targets)?;
+            session.set_replica("cannot turn triggers on again", false)?;
+            targets.iter_mut().flat_map(|(_, target)| target.tables()).for_each(Table::forget_dropped_statements);
             // What a commit would refuse is refused now, with the name of the constraint.
             session.execute("a deferred constraint is violated", "SET CONSTRAINTS ALL IMMEDIATE")?;
             millpond_connector::failpoints::reach(crate::failpoint::OUTPUT_WRITTEN);
-            self.cursors.write(session, sinks, epochs, |sink| tables.get(sink)?.filled())
+            self.cursors.write(session, sinks, epochs, |sink| {
+                targets.iter().find(|(name, _)| name == sink)?.1.single()?.filled()
+            })
         });
         if prepared.is_err() {
             state.roll_back();
@@ -241,11 +268,12 @@ impl Group {
                 millpond_connector::failpoints::reach(crate::failpoint::BEFORE_COMMIT);
                 state.attempt(|state| state.session()?.execute("the outcome of a commit is unknown", "COMMIT"))?;
                 millpond_connector::failpoints::reach(crate::failpoint::AFTER_COMMIT);
-                state.tables.values_mut().for_each(Table::committed);
+                state.targets.iter_mut().for_each(|(_, target)| target.committed());
                 state.transaction =
                     Transaction::Committed(sinks.keys().filter(|name| *name != sink).cloned().collect());
                 state.committed.extend(sinks.into_iter().filter_map(|(sink, cursor)| Some((sink, cursor?))));
-                if state.tables.values().map(Table::statements).sum::<usize>() > STATEMENTS_LIMIT {
+                let has_many = |table: &mut Table| table.statements() > STATEMENTS_LIMIT;
+                if state.targets.iter_mut().flat_map(|(_, target)| target.tables()).any(has_many) {
                     state.reset("DISCARD TEMP");
                 }
                 Ok(())
@@ -305,7 +333,7 @@ impl State {
 
     /// Forgets all rows that wait and all statements. If the server does not answer, the connection is replaced.
     fn reset(&mut self, sql: &str) {
-        self.tables.values_mut().for_each(Table::reset);
+        self.targets.iter_mut().for_each(|(_, target)| target.reset());
         self.knows_filled = false;
         if let Some(session) = &self.session
             && let Err(error) = session.execute("cannot reset the connection", sql)
@@ -314,6 +342,10 @@ impl State {
             self.session = None;
         }
     }
+}
+
+fn send_all(session: &Session, targets: &mut [(String, Target)]) -> Result<()> {
+    targets.iter_mut().flat_map(|(_, target)| target.tables()).try_for_each(|table| table.send(session, true))
 }
 
 fn undecided() -> Error {

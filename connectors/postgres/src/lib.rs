@@ -5,6 +5,7 @@
 //! the client library appears in a public signature.
 
 mod connection;
+mod copies;
 mod cursors;
 mod error;
 mod failpoint;
@@ -16,10 +17,12 @@ mod parts;
 mod places;
 mod rivals;
 mod rows;
+mod schema;
 mod session;
 mod sink;
 mod source;
 mod table;
+mod target;
 #[cfg(feature = "tls")]
 mod tls;
 mod values;
@@ -34,4 +37,6 @@ pub use source::{interval::seconds_and_nanos, text::elements_of};
 /// What add-ons and language bindings need, and programs do not. It may change in any release.
 pub mod extend {
     pub use crate::source::PostgresSourceTypes;
+    pub use crate::source::fields::fields_of;
+    pub use crate::source::texts::{TextKey, patch_texts, text_edit};
 }

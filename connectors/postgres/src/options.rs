@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use millpond_connector::sink::GivenUp;
+use millpond_connector::source::{Origin, OriginTable};
 use millpond_connector::{Error, Inherited, Result};
 use tokio_postgres::Config;
 use tokio_postgres::config::{Host, SslMode};
@@ -23,6 +24,12 @@ pub(crate) struct Options {
     pub(crate) patches: bool,
     /// The records are the keys and rows of a table.
     pub(crate) is_mirror: bool,
+    /// A mirror accepts other rows.
+    pub(crate) is_shared: bool,
+    /// The table in a database that a mirror copies.
+    pub(crate) origin: Option<OriginTable>,
+    /// Set if the sink mirrors all tables of a database. `table` is a schema then.
+    pub(crate) all_of: Option<Arc<dyn Origin>>,
     pub(crate) cursor_table: String,
     pub(crate) server_timeout: Duration,
     pub(crate) has_time_limit: bool,
@@ -42,6 +49,9 @@ impl Options {
             upsert: None,
             patches: false,
             is_mirror: false,
+            is_shared: false,
+            origin: None,
+            all_of: None,
             cursor_table: "millpond_cursors".into(),
             server_timeout: Duration::from_secs(5 * 60),
             has_time_limit: false,

@@ -143,6 +143,8 @@ pub(crate) struct Target {
     pub(crate) unclear: Vec<usize>,
     /// The rows with these keys are deleted.
     pub(crate) is_removal: bool,
+    /// The table has none of the keys, so the rows need no upsert.
+    pub(crate) is_new: bool,
 }
 
 /// How records with the same parts become rows.
@@ -194,7 +196,13 @@ impl Plan {
         for part in &parts {
             let without_name = match part {
                 Part::Fields(fields) => {
-                    fields.iter().try_for_each(|(name, at)| plan.fill(find(name)?, value(*at), columns, table))?;
+                    for (name, at) in fields {
+                        let column = find(name)?;
+                        // The target of a mirror can compute a column as its source does.
+                        if !(options.is_mirror && columns[column].is_computed()) {
+                            plan.fill(column, value(*at), columns, table)?;
+                        }
+                    }
                     continue;
                 }
                 Part::Value(at) => vec![value(*at)],

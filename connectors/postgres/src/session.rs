@@ -24,12 +24,17 @@ const REST: Duration = Duration::from_millis(100);
 /// Part of the client's error for a server without TLS.
 const NO_TLS: &str = "server does not support TLS";
 
+const AS_REPLICA: &str = "SET LOCAL session_replication_role = replica";
+const AS_ORIGIN: &str = "SET LOCAL session_replication_role TO DEFAULT";
+
 /// An open connection.
 pub(crate) struct Session {
     client: Client,
     runtime: Runtime,
     limit: Duration,
     numbers: Cell<u64>,
+    /// The open transaction sets off no triggers at the moment.
+    is_replica: Cell<bool>,
     /// A pool may give the server's session to other clients, so nothing in it may outlast a transaction.
     is_pooled: bool,
 }
@@ -69,7 +74,8 @@ impl Session {
             };
             let error = match runtime.block_on(attempt) {
                 Ok((client, is_pooled)) => {
-                    return Ok(Session { client, is_pooled, runtime, limit: statement_timeout, numbers: Cell::new(0) });
+                    let (numbers, is_replica) = Default::default();
+                    return Ok(Session { client, is_pooled, runtime, limit: statement_timeout, numbers, is_replica });
                 }
                 Err(error) if options.root_certificate.is_some() && error.to_string().contains(NO_TLS) => {
                     Error::configuration(format!(
@@ -118,6 +124,7 @@ impl Session {
 
     /// Begins a transaction. Behind a pool, that includes the settings, and `mark`.
     pub(crate) fn begin(&self, mark: &str) -> Result<()> {
+        self.is_replica.set(false);
         let sql = if self.is_pooled {
             format!("BEGIN ISOLATION LEVEL READ COMMITTED; {}; {mark}", settings(self.limit, true))
         } else {
@@ -131,6 +138,20 @@ impl Session {
                 false => error,
             }
         })
+    }
+
+    /// Turns triggers and foreign keys off for the next statements of the transaction, as Postgres's own subscriber does, or on again.
+    pub(crate) fn set_replica(&self, what: &str, is_replica: bool) -> Result<()> {
+        if self.is_replica.replace(is_replica) == is_replica {
+            return Ok(());
+        }
+        self.execute(what, if is_replica { AS_REPLICA } else { AS_ORIGIN })
+    }
+
+    /// Fails if the role may not call [`set_replica`](Self::set_replica). It needs no transaction.
+    pub(crate) fn try_replica(&self, what: &str) -> Result<()> {
+        self.is_replica.set(false);
+        self.execute(what, &format!("{AS_REPLICA}; {AS_ORIGIN}"))
     }
 
     /// Makes requests outside of a batch. Behind a pool, they need a transaction, and `work` must drop its rows, which hold statements.

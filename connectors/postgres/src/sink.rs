@@ -6,9 +6,10 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use millpond_connector::sink::{
-    Cursor, Encode, EncodeRow, EncodedSink, Guarantee, Mirror, Records, Sink, SinkCapabilities, SinkStart,
-    SourcePositions,
+    Cursor, Encode, EncodeRow, EncodeTexts, EncodedSink, Guarantee, Mirror, MirrorAll, Records, Sink, SinkCapabilities,
+    SinkStart, SourcePositions,
 };
+use millpond_connector::source::{Origin, OriginTable};
 use millpond_connector::{BatchTime, Error, ErrorKind, Result};
 
 use crate::group::{Group, Groups};
@@ -45,7 +46,8 @@ struct Joined {
 }
 
 impl PostgresSink {
-    /// Creates a sink that appends rows to `table`, which can have a schema: `sales.orders`.
+    /// Creates a sink that appends rows to `table`, which can have a schema: `sales.orders`. For a mirror of all tables, it
+    /// names the schema that gets them.
     ///
     /// `connection` is a connection string of libpq: a URL (`postgres://user@host/database`) or a list (`host=localhost
     /// dbname=shop user=pond`). With several hosts, the sink uses the one that can write. Missing options come from the
@@ -83,6 +85,12 @@ impl PostgresSink {
     /// [`optional_columns`](Self::optional_columns). A field that is `None` still makes its column NULL.
     pub fn patches(mut self) -> Self {
         self.options.patches = true;
+        self
+    }
+
+    /// Lets a mirror begin with a table that has rows, and leave those alone whose keys it does not have.
+    pub fn shared(mut self) -> Self {
+        self.options.is_shared = true;
         self
     }
 
@@ -130,6 +138,10 @@ impl PostgresSink {
         self
     }
 
+    fn target(&self) -> String {
+        format!("Postgres {} {}", if self.options.all_of.is_some() { "schema" } else { "table" }, self.options.table)
+    }
+
     fn joined(&mut self) -> Result<&mut Joined> {
         self.joined.as_mut().ok_or_else(|| Error::new(ErrorKind::Stopped, "the Postgres sink is not started"))
     }
@@ -167,6 +179,27 @@ impl<K: serde::Serialize, R: serde::Serialize> Mirror<K, R> for PostgresSink {
         });
         Ok((self, encode))
     }
+
+    fn copies(&mut self, table: OriginTable) {
+        table.origin.expect_mirror(table.table.as_deref());
+        self.options.origin = Some(table);
+    }
+}
+
+/// Each table gets one of its name in the sink's schema. Schema, tables and columns are created if they are missing.
+impl MirrorAll for PostgresSink {
+    type Sink = Self;
+
+    fn into_mirror_of(mut self, origin: Arc<dyn Origin>) -> Result<(Self, EncodeTexts)> {
+        let Options { upsert, columns, optional_columns, .. } = &self.options;
+        if upsert.is_some() || !columns.is_empty() || !optional_columns.is_empty() {
+            return Err(Error::configuration(
+                "`upsert`, `columns` and `optional_columns` are for a single table. Remove them",
+            ));
+        }
+        (self.options.is_mirror, self.options.all_of) = (true, Some(origin));
+        Ok((self, Box::new(crate::schema::encode)))
+    }
 }
 
 impl Sink for PostgresSink {
@@ -186,11 +219,11 @@ impl Sink for PostgresSink {
 
     fn describe(&self) -> String {
         let place = self.options.resolve("").map(|found| format!(", {}", place(&found.config))).unwrap_or_default();
-        format!("Postgres table {}{place}", self.options.table)
+        format!("{}{place}", self.target())
     }
 
     fn encoding(&self) -> Vec<u8> {
-        format!("Postgres table {}", self.options.table).into_bytes()
+        self.target().into_bytes()
     }
 
     fn read_cursor(&mut self, start: &SinkStart) -> Result<Option<Cursor>> {

@@ -2,7 +2,6 @@
 
 use std::mem::take;
 
-use millpond_connector::sink::Records;
 use millpond_connector::{Error, ErrorKind, Result};
 use postgres_protocol::escape::escape_literal;
 use tokio_postgres::Statement;
@@ -13,13 +12,14 @@ use crate::parts::{Target, position};
 use crate::places::Places;
 use crate::rivals::Rivals;
 use crate::session::Session;
+use crate::source::catalog::key_columns;
 use crate::values::Form;
 use crate::waiting::Waiting;
 
 /// Rows are sent when this many bytes wait.
 const CHUNK_BYTES: usize = 1 << 20;
-/// The same if one row may have to make way for another, which only works within a statement.
-const RIVALS_BYTES: usize = 256 << 20;
+/// Postgres gives the types that a database defines ids from this one on.
+const FIRST_OWN_TYPE: u32 = 16384;
 /// Column of a temporary table with the number of a row.
 const NUMBER: &str = "millpond_number";
 /// Lists the columns of a table. `types` has the type of a column, and those within its domains and arrays. Records bring the key
@@ -28,7 +28,7 @@ const COLUMNS: &str = "SELECT a.attname, b.types, b.is_array, a.attgenerated <> 
                        a.attnotnull, a.atthasdef \
                        OR a.attidentity <> '', \
                        EXISTS (SELECT FROM pg_range WHERE rngtypid = ANY (b.types)) AS is_range, \
-                       a.attnum \
+                       a.attnum, a.attidentity = 'a' AS is_identity \
                        FROM pg_attribute a, LATERAL (WITH RECURSIVE nested (id, is_element) AS (SELECT \
                        a.atttypid, false UNION ALL SELECT coalesce(nullif(t.typbasetype, 0), t.typelem), \
                        t.typcategory = 'A' FROM \
@@ -48,16 +48,17 @@ const TABLE: &str = "SELECT format('%I.%I', nspname, relname), row_security_acti
                      condeferrable AND names @> $2 AND names <@ $2) AS is_deferrable, \
                      (SELECT count(*) > 1 FROM pg_index WHERE indrelid = c.oid AND (indisunique OR indisexclusion)) AS has_rivals, \
                      relhastriggers AND EXISTS (SELECT FROM pg_trigger WHERE tgrelid = c.oid AND (tgtype & 8 = 8 OR NOT tgisinternal)) \
-                     OR relhasrules OR relkind <> 'r' OR NOT has_table_privilege(c.oid, 'DELETE') AS notices_deletion \
+                     OR relhasrules OR relkind <> 'r' OR NOT has_table_privilege(c.oid, 'DELETE') AS notices_deletion, \
+                     relkind IN ('r', 'p') AND (relhasrules OR EXISTS (SELECT FROM pg_trigger WHERE tgenabled = 'O' AND tgrelid IN \
+                     (SELECT c.oid UNION SELECT relid FROM pg_partition_tree(c.oid)))) AS has_triggers, \
+                     quote_ident(current_user) AS role \
                      FROM pg_class c JOIN pg_namespace n ON n.oid = relnamespace WHERE c.oid = to_regclass($1)";
-
-const PRIMARY_KEY: &str = "SELECT array_agg(attname::text ORDER BY array_position(conkey, attnum)) FROM pg_constraint JOIN pg_attribute \
-                           ON attrelid = conrelid AND attnum = ANY (conkey) WHERE conrelid = to_regclass($1) AND contype = 'p'";
 
 /// Returns a query whose result changes with the columns of a table, and with its indexes and triggers.
 fn version_of(table: &str) -> String {
     format!(
         "SELECT concat(oid, relrowsecurity, relhastriggers, ARRAY(SELECT indexrelid FROM pg_index WHERE indrelid = c.oid ORDER BY 1), \
+         ARRAY(SELECT oid FROM pg_trigger WHERE tgrelid = c.oid ORDER BY 1), \
          ARRAY(SELECT xmin FROM pg_attribute WHERE attrelid = c.oid AND attnum > 0 ORDER BY attnum)) FROM pg_class c WHERE oid = to_regclass({})",
         escape_literal(table)
     )
@@ -72,6 +73,14 @@ pub(crate) struct Table {
     /// The transaction has a lock that keeps the definition as it is.
     is_locked: bool,
     is_staged: bool,
+    /// New rows of a mirror go straight into the table.
+    takes_new: bool,
+    /// Its temporary tables end with their transaction: a pool passes the session on, or they would keep a type from being dropped.
+    drops_staging: bool,
+    /// It is a mirror, and has foreign keys or triggers that must not act.
+    is_replica: bool,
+    /// The insert whose staged rows are not merged yet.
+    unmerged: Option<usize>,
     /// Rows of an upsert can be in each other's way, because the table has a second unique index.
     has_rivals: bool,
     /// A row cannot be deleted and inserted again without other effects.
@@ -90,12 +99,20 @@ pub(crate) struct Column {
     pub(crate) is_array: bool,
     /// Postgres computes it.
     pub(crate) is_generated: bool,
+    /// It takes the value of a new row, but cannot be updated.
+    pub(crate) is_identity: bool,
     pub(crate) is_not_null: bool,
     pub(crate) has_default: bool,
     /// It is in the key of an upsert, and existing rows may have the local time of a value with an offset.
     pub(crate) has_local_keys: bool,
     /// The program has named it in `optional_columns`.
     pub(crate) is_optional: bool,
+}
+
+impl Column {
+    pub(crate) fn is_computed(&self) -> bool {
+        self.is_generated && !self.is_identity
+    }
 }
 
 /// The statements for rows with certain columns.
@@ -125,7 +142,8 @@ impl Table {
         let mut options = options.clone();
         let takes_primary_key = options.is_mirror && options.upsert.is_none();
         if takes_primary_key {
-            options.upsert = session.run(&what, session.client().query_one(PRIMARY_KEY, &[name]))?.get(0);
+            let key = session.run(&what, session.client().query(&key_columns("to_regclass($1)"), &[name]))?;
+            options.upsert = Some(Vec::from_iter(key.iter().map(|row| row.get(0)))).filter(|key| !key.is_empty());
         }
         let keys = options.upsert.as_deref().unwrap_or_default();
         let found = session.run(&what, session.client().query_opt(TABLE, &[name, &keys]))?;
@@ -136,14 +154,18 @@ impl Table {
             ));
         };
         let rows = session.run(&what, session.client().query(COLUMNS, &[name, &keys]))?;
+        // The rows of a whole schema have Postgres's own texts.
+        let is_exact = options.all_of.is_some();
         let column = |row: &tokio_postgres::Row| Column {
             name: row.get(0),
             form: match row.get("is_range") {
+                _ if is_exact => Form::Plain,
                 true => Form::Range,
                 false => row.get::<_, Vec<u32>>(1).into_iter().find_map(Form::of).unwrap_or(Form::Plain),
             },
-            is_array: row.get(2),
+            is_array: row.get::<_, bool>(2) && !is_exact,
             is_generated: row.get(3),
+            is_identity: row.get("is_identity"),
             is_not_null: row.get(4),
             has_default: row.get(5),
             has_local_keys: false,
@@ -163,14 +185,22 @@ impl Table {
             values: by_position.filter_map(|column| place(&column.name)).collect(),
             key: keys.iter().filter(|_| takes_primary_key).filter_map(place).collect(),
         };
+        let [refuses_copy, has_rivals, has_triggers] =
+            ["refuses_copy", "has_rivals", "has_triggers"].map(|name| found.get::<_, bool>(name));
+        let is_replica = options.is_mirror && has_triggers;
+        let mut types = rows.iter().flat_map(|row| row.get::<_, Vec<u32>>(1));
         let table = Table {
             options: options.clone(),
             sql_name: found.get(0),
             version,
             is_locked: false,
-            is_staged: options.upsert.is_some() || found.get("refuses_copy"),
-            has_rivals: options.upsert.is_some() && found.get("has_rivals"),
-            notices_deletion: found.get("notices_deletion"),
+            is_staged: options.upsert.is_some() || refuses_copy,
+            takes_new: is_exact && !options.is_shared && !refuses_copy && !has_rivals,
+            drops_staging: session.is_pooled() || types.any(|id| id >= FIRST_OWN_TYPE),
+            is_replica,
+            unmerged: None,
+            has_rivals: options.upsert.is_some() && has_rivals,
+            notices_deletion: !is_replica && found.get("notices_deletion"),
             columns,
             used: places.clone(),
             places,
@@ -204,6 +234,13 @@ impl Table {
                 &format!("cannot delete from table {name}"),
                 &format!("EXPLAIN DELETE FROM {}", table.sql_name),
             )?;
+        }
+        if is_replica {
+            session.try_replica(&format!(
+                "table {name} has foreign keys or triggers, which would change the rows of a mirror, and the role may not turn them \
+                 off. From PostgreSQL 15 on, let a superuser run `GRANT SET ON PARAMETER session_replication_role TO {}`",
+                found.get::<_, &str>("role")
+            ))?;
         }
         match table.obstacle(&found, keys) {
             Some(why) => Err(table.refuse(format!("cannot write to table {name}: {why}"))),
@@ -240,7 +277,23 @@ impl Table {
         obstacles.into_iter().find_map(|(applies, why)| applies.then_some(why))
     }
 
-    fn column(&self, name: &str) -> Result<&Column> {
+    pub(crate) fn name(&self) -> &str {
+        &self.options.table
+    }
+
+    pub(crate) fn key(&self) -> &[String] {
+        self.options.upsert.as_deref().unwrap_or_default()
+    }
+
+    pub(crate) fn is_mirror(&self) -> bool {
+        self.options.is_mirror
+    }
+
+    pub(crate) fn waiting_bytes(&self) -> usize {
+        self.waiting.bytes
+    }
+
+    pub(crate) fn column(&self, name: &str) -> Result<&Column> {
         Ok(&self.columns[position(&self.columns, &self.options.table, name).map_err(Error::configuration)?])
     }
 
@@ -248,14 +301,11 @@ impl Table {
         Error::new(ErrorKind::Configuration, what)
     }
 
-    /// Adds rows. Sends them if many wait.
-    pub(crate) fn write(&mut self, session: &Session, records: &Records) -> Result<()> {
-        for record in records.iter() {
-            if self.waiting.push(record) >= if self.has_rivals { RIVALS_BYTES } else { CHUNK_BYTES } {
-                self.send(session)?;
-            }
-        }
-        Ok(())
+    /// Adds a row, and returns whether it is time to send. `is_new` says that the table lacks its key.
+    pub(crate) fn push(&mut self, names: Option<&[u8]>, row: &[u8], note: &[u8], is_new: bool) -> bool {
+        self.waiting.push(names, row, note);
+        self.waiting.may_replace |= !is_new;
+        self.waiting.bytes >= CHUNK_BYTES
     }
 
     /// Locks the table, and looks it up again if it was altered.
@@ -282,8 +332,9 @@ impl Table {
         Ok(())
     }
 
-    /// Sends all rows that wait.
-    pub(crate) fn send(&mut self, session: &Session) -> Result<()> {
+    /// Sends all rows that wait. One row can make way for another only within a statement, so those of a table with rivals stay
+    /// staged until `is_last`.
+    pub(crate) fn send(&mut self, session: &Session, is_last: bool) -> Result<()> {
         let key_values = self.options.upsert.as_ref().filter(|_| self.options.is_mirror).map_or(0, Vec::len);
         if let Some(unnamed_values) = self.waiting.unnamed_values(key_values).filter(|_| !self.is_locked) {
             self.follow_changes(session, unnamed_values)?;
@@ -292,7 +343,10 @@ impl Table {
             let keys = self.options.upsert.as_deref().unwrap_or_default();
             self.columns.iter_mut().for_each(|column| column.has_local_keys = keys.contains(&column.name));
         }
+        let (is_new, what) =
+            (self.takes_new && !self.waiting.may_replace, format!("cannot write to table {}", self.name()));
         for (target, rows) in self.waiting.take(&self.columns, &self.options)? {
+            let target = Target { is_new, ..target };
             let at = match self.inserts.iter().position(|insert| insert.target == target) {
                 Some(at) => at,
                 None => {
@@ -301,29 +355,48 @@ impl Table {
                     self.inserts.len() - 1
                 }
             };
-            let insert = &mut self.inserts[at];
-            let what = format!("cannot write to table {}", self.options.table);
-            if let Some(staged) = &mut insert.staged
+            let is_removal = self.inserts[at].target.is_removal;
+            if let Some(earlier) = self.unmerged.take_if(|earlier| *earlier != at && !is_removal) {
+                self.merge(session, &what, earlier)?;
+            }
+            if let Some(staged) = &mut self.inserts[at].staged
                 && std::mem::replace(&mut staged.is_used, true)
+                && self.unmerged != Some(at)
             {
                 session.execute(&what, &format!("TRUNCATE {}", staged.staging))?;
             }
-            session.copy(&what, &insert.copy, rows)?;
-            if let Some(staged) = &insert.staged {
-                if let Some(check) = &staged.has_unclear_values
-                    && session.run(&what, session.client().query_one(check, &[]))?.get(0)
-                {
-                    let names = list(insert.target.unclear.iter().map(|at| self.columns[*at].name.as_str()));
-                    return Err(Error::configuration(format!(
-                        "{what}: a record has a None that may or may not stand for {names}, where the row with its key has values. \
-                         If it stands for named fields, list them in `optional_columns`. Otherwise name the columns of all values \
-                         without a name with `columns`"
-                    )));
-                }
-                session.run(&what, session.client().execute(&staged.merge, &[]))?;
+            session.set_replica(&what, self.is_replica)?;
+            session.copy(&what, &self.inserts[at].copy, rows)?;
+            if self.has_rivals && !is_removal {
+                self.unmerged = Some(at);
+                continue;
             }
+            let staging = |at: usize| Some(&self.inserts[at].staged.as_ref()?.staging);
+            if let Some((rows, removed)) = self.unmerged.and_then(staging).zip(staging(at)) {
+                let key = list(self.key().iter().map(String::as_str));
+                session
+                    .execute(&what, &format!("DELETE FROM {rows} WHERE ({key}) IN (SELECT {key} FROM {removed})"))?;
+            }
+            self.merge(session, &what, at)?;
         }
-        Ok(())
+        self.unmerged.take_if(|_| is_last).map_or(Ok(()), |at| self.merge(session, &what, at))
+    }
+
+    /// Moves the staged rows of an insert into the table.
+    fn merge(&self, session: &Session, what: &str, at: usize) -> Result<()> {
+        let Insert { target, staged: Some(staged), .. } = &self.inserts[at] else { return Ok(()) };
+        if let Some(check) = &staged.has_unclear_values
+            && session.run(what, session.client().query_one(check, &[]))?.get(0)
+        {
+            let names = list(target.unclear.iter().map(|at| self.columns[*at].name.as_str()));
+            return Err(Error::configuration(format!(
+                "{what}: a record has a None that may or may not stand for {names}, where the row with its key has values. If it \
+                 stands for named fields, list them in `optional_columns`. Otherwise name the columns of all values without a name \
+                 with `columns`"
+            )));
+        }
+        session.set_replica(what, self.is_replica)?;
+        session.run(what, session.client().execute(&staged.merge, &[])).map(drop)
     }
 
     /// Returns the columns that an upsert has filled, including those of the open transaction.
@@ -336,8 +409,8 @@ impl Table {
     }
 
     /// Keeps what was known before a recovery.
-    pub(crate) fn continue_from(&mut self, known: Table) {
-        (self.used, self.waiting.fitting) = (known.used, known.waiting.fitting);
+    pub(crate) fn continue_from(&mut self, known: &Table) {
+        (self.used, self.waiting.fitting) = (known.used.clone(), known.waiting.fitting.clone());
     }
 
     /// The transaction was committed.
@@ -353,16 +426,16 @@ impl Table {
         self.inserts.len()
     }
 
-    /// Forgets the statements, whose temporary tables are dropped.
-    pub(crate) fn forget_statements(&mut self) {
-        self.inserts.clear();
+    /// Forgets the statements, if the commit drops their temporary tables.
+    pub(crate) fn forget_dropped_statements(&mut self) {
+        self.inserts.retain(|_| !self.drops_staging);
     }
 
-    /// Also forgets the transaction, and the rows that wait.
+    /// Forgets the transaction, the rows that wait, and the statements.
     pub(crate) fn reset(&mut self) {
-        self.is_locked = false;
+        (self.is_locked, self.unmerged) = (false, None);
         self.waiting.clear();
-        self.forget_statements();
+        self.inserts.clear();
     }
 
     /// Prepares the statements for rows with these columns.
@@ -372,10 +445,10 @@ impl Table {
         let all = list(columns.iter().map(|column| column.name.as_str()));
         let prepare = |sql: String| session.run(&what, async move { session.client().prepare(&sql).await });
         let table = &self.sql_name;
-        if !self.is_staged {
+        if !self.is_staged || target.is_new {
             return Ok(Insert { target, copy: prepare(format!("COPY {table} ({all}) FROM STDIN"))?, staged: None });
         }
-        let (kind, end) = if session.is_pooled() { ("pooled_", "DROP") } else { ("", "DELETE ROWS") };
+        let (kind, end) = if self.drops_staging { ("pooled_", "DROP") } else { ("", "DELETE ROWS") };
         let staging = format!("pg_temp.millpond_{kind}{}", session.next_number());
         // Without the constraints of the target, which are checked when the rows are moved. The number keeps the order:
         // Postgres may put a later row into a gap before earlier ones.
@@ -396,7 +469,9 @@ impl Table {
                 let changed = self.columns.iter().enumerate().filter(|(at, column)| {
                     column.is_optional || target.filled.contains(at) || target.reset.contains(at)
                 });
-                let others = changed.map(|(_, column)| column).filter(|column| !keys.contains(&column.name));
+                let others = changed
+                    .map(|(_, column)| column)
+                    .filter(|column| !keys.contains(&column.name) && !column.is_identity);
                 let changes: Vec<_> =
                     others.map(|column| format!("{0} = excluded.{0}", quoted(&column.name))).collect();
                 let action = match changes.is_empty() {
@@ -410,7 +485,8 @@ impl Table {
                      CONFLICT ({keys}) DO {action}"
                 );
                 if self.has_rivals {
-                    let is_whole = self.columns.len() == columns.len() && !self.notices_deletion;
+                    let is_whole = self.columns.iter().filter(|column| !column.is_computed()).count() == columns.len()
+                        && !self.notices_deletion;
                     let some =
                         |columns: &str| format!("SELECT {columns} FROM {staging} WHERE ctid = ANY (millpond_rows)");
                     merge = Rivals {
@@ -455,6 +531,7 @@ mod tests {
             let [is_generated, is_not_null, has_default, is_optional] = [false; 4];
             let column = Column {
                 has_local_keys: false,
+                is_identity: false,
                 name: String::new(),
                 form,
                 is_array,

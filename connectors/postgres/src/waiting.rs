@@ -4,7 +4,6 @@ use std::collections::hash_map::Entry;
 use std::collections::{HashMap, HashSet};
 
 use millpond_connector::remedy::Term;
-use millpond_connector::sink::RecordView;
 use millpond_connector::{Error, Result};
 
 use crate::filled::Filled;
@@ -26,7 +25,9 @@ type Rows = (Target, Vec<u8>);
 #[derive(Default)]
 pub(crate) struct Waiting {
     runs: Vec<Run>,
-    bytes: usize,
+    pub(crate) bytes: usize,
+    /// The table may have the key of one of them.
+    pub(crate) may_replace: bool,
     /// What all records since the start have shown of their type.
     known: Part,
     /// The records whose columns were [assumed](Plan::is_assumed), with the columns that their values got.
@@ -47,10 +48,9 @@ struct Run {
 }
 
 impl Waiting {
-    /// Adds a row, and returns the size of all.
-    pub(crate) fn push(&mut self, record: RecordView<'_>) -> usize {
-        let (row, (layout, marks)) = (record.value().unwrap_or_default(), note::split(record.note()));
-        let names = record.key().unwrap_or_else(|| {
+    pub(crate) fn push(&mut self, names: Option<&[u8]>, row: &[u8], note: &[u8]) {
+        let (layout, marks) = note::split(note);
+        let names = names.unwrap_or_else(|| {
             let count = 1 + row.iter().filter(|byte| **byte == b'\t').count();
             WITHOUT_NAMES.get(..count).unwrap_or(WITHOUT_NAMES)
         });
@@ -62,7 +62,6 @@ impl Waiting {
         run.rows.push(b'\n');
         self.runs.push(run);
         self.bytes += row.len() + 1;
-        self.bytes
     }
 
     /// Returns the highest number of values without a name in a row, after its first `skipped` values, if there are rows.
@@ -77,13 +76,16 @@ impl Waiting {
 
     pub(crate) fn clear(&mut self) {
         self.runs.clear();
-        self.bytes = 0;
+        (self.bytes, self.may_replace) = (0, false);
     }
 
     /// Removes all rows, and returns them for one `COPY` after the other.
     pub(crate) fn take(&mut self, columns: &[Column], options: &Options) -> Result<Vec<Rows>> {
         let runs = std::mem::take(&mut self.runs);
         self.clear();
+        if runs.is_empty() {
+            return Ok(Vec::new());
+        }
         let (mut numbers, mut records, mut twins) = (HashMap::new(), Vec::new(), Vec::new());
         for Run { names, layout, rows, .. } in &runs {
             if let Entry::Vacant(number) = numbers.entry((names, layout)) {

@@ -18,14 +18,7 @@ pub use millpond_files::file_records::FileRecords;
 pub use millpond_files::{Cell, DecodeRow, Row, export_csv_row};
 #[cfg(feature = "kafka")]
 pub use millpond_kafka::extend::*;
-#[cfg(any(
-    feature = "s3",
-    feature = "gcs",
-    feature = "azure",
-    feature = "hdfs",
-    feature = "delta",
-    feature = "iceberg"
-))]
+#[cfg(any(feature = "s3", feature = "gcs", feature = "azure", feature = "hdfs", feature = "parquet"))]
 #[allow(unused_imports, reason = "without Parquet it is empty")]
 pub use millpond_objects::extend::*;
 #[cfg(feature = "postgres")]

@@ -24,14 +24,7 @@ pub use millpond_engine::{
 };
 #[cfg(feature = "kafka")]
 pub use millpond_kafka as kafka;
-#[cfg(any(
-    feature = "s3",
-    feature = "gcs",
-    feature = "azure",
-    feature = "hdfs",
-    feature = "delta",
-    feature = "iceberg"
-))]
+#[cfg(any(feature = "s3", feature = "gcs", feature = "azure", feature = "hdfs", feature = "parquet"))]
 pub use millpond_objects as objects;
 #[cfg(feature = "postgres")]
 pub use millpond_postgres as postgres;
@@ -54,7 +47,7 @@ mod text;
 pub use cluster::Cluster;
 pub use exit::exit_code;
 #[cfg(feature = "postgres")]
-pub use postgres_tables::PostgresTables;
+pub use postgres_tables::{PostgresTables, Tables};
 pub use text::TextFile;
 
 /// The console's requests and answers, for pages of your own and for services that have their own HTTP server.
@@ -130,14 +123,9 @@ pub mod prelude {
     pub use millpond_objects::DeltaSink;
     #[cfg(feature = "iceberg")]
     pub use millpond_objects::IcebergSink;
-    #[cfg(any(
-        feature = "s3",
-        feature = "gcs",
-        feature = "azure",
-        feature = "hdfs",
-        feature = "delta",
-        feature = "iceberg"
-    ))]
+    #[cfg(feature = "parquet")]
+    pub use millpond_objects::ParquetFiles;
+    #[cfg(any(feature = "s3", feature = "gcs", feature = "azure", feature = "hdfs", feature = "parquet"))]
     pub use millpond_objects::{ObjectFiles, ObjectSink};
     #[cfg(feature = "postgres")]
     pub use millpond_postgres::{PostgresSink, PostgresSource};

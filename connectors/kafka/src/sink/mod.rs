@@ -65,6 +65,8 @@ pub struct KafkaSink {
     joined: Option<Joined>,
     /// Set if the sink writes without transactions.
     plain: Option<plain::Plain>,
+    is_mirror: bool,
+    is_shared: bool,
 }
 
 #[derive(Clone, Debug)]
@@ -141,7 +143,7 @@ impl KafkaSink {
     }
 
     pub(crate) fn of(options: Options, clients: Arc<dyn Cluster>) -> Self {
-        KafkaSink { options, clients, joined: None, plain: None }
+        KafkaSink { options, clients, joined: None, plain: None, is_mirror: false, is_shared: false }
     }
 
     /// Sets the transactional id. Default: the application's name.
@@ -367,7 +369,11 @@ impl Sink for KafkaSink {
             generation,
             has_committed: false,
         });
-        group.peek(&start.name)
+        let cursor = group.peek(&start.name)?;
+        if cursor.is_none() {
+            self.check_mirror(start, group.state().limits.get(&self.options.topic))?;
+        }
+        Ok(cursor)
     }
 
     fn fence(&mut self, _start: &SinkStart) -> Result<Option<Cursor>> {

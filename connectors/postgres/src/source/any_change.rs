@@ -38,6 +38,10 @@ impl AnyChange {
         &self.0.table
     }
 
+    pub(super) fn encoded(&self) -> (&[u8], &[u8]) {
+        (&self.0.key, &self.0.value)
+    }
+
     /// Returns the change with unconverted values, for bindings. A row with an omitted value is a partial one.
     pub fn raw(&self) -> Result<Change<Columns>> {
         let unreadable = |error| Error::new(ErrorKind::Program, format!("a change of table {}: {error}", self.table()));
@@ -58,7 +62,8 @@ impl AnyChange {
             };
             return change::decode_parts(key, value, *fed_ms, *leniency).map(Some).map_err(unfit);
         }
-        match tables.iter().any(|other| other == table) {
+        // A schema can get any table later.
+        match tables.is_empty() || tables.iter().any(|other| other == table) {
             true => Ok(None),
             false => {
                 Err(Error::configuration(format!("the source has no table {table}: it has {}", tables.join(", "))))
@@ -79,8 +84,8 @@ pub(super) fn decode(record: &RecordRef<'_>, tables: &Arc<[String]>, is_list: bo
     let (table, key) = if !is_list {
         (tables[0].as_str(), key)
     } else if change::is_fed(value) {
-        let rest = |table: &String| key.strip_prefix(table.as_bytes())?.strip_prefix(b":");
-        let found = tables.iter().find_map(|table| Some((table.as_str(), rest(table)?)));
+        let found = str::from_utf8(key)?.split_once(':').map(|(table, key)| (table, key.as_bytes()));
+        let found = found.filter(|(table, _)| tables.is_empty() || tables.iter().any(|known| known == table));
         found.ok_or("its key must begin with a table of the source, as in `orders:id=7`")?
     } else {
         split_table(key)?

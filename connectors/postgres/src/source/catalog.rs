@@ -9,9 +9,12 @@ use millpond_connector::{Error, ErrorKind, Result};
 use postgres_protocol::escape::{escape_identifier, escape_literal};
 use tokio_postgres::{Row, SimpleQueryMessage};
 
+use super::names::{check_slot, without_only};
+use super::origin::Database;
+use super::position::Position;
 use super::publication::Version;
 use super::record::{Column, Layout, Value, table_field};
-use super::{Handle, PostgresSource, login, retry, without_only};
+use super::{Handle, PostgresSource, login, retry};
 use crate::session::Session;
 
 /// The rows of one query end at this size, unless there is only one.
@@ -22,11 +25,14 @@ const POLL: Duration = Duration::from_millis(20);
 /// The connection for queries, with the names of slot and publication.
 pub(super) struct Server<'a> {
     pub(super) source: &'a PostgresSource,
+    pub(super) database: &'a Database,
     pub(super) session: Session,
     pub(super) slot: String,
     pub(super) publication: String,
     /// Whether the server has version 18 or later.
     pub(super) can_publish_generated: bool,
+    /// Whether it has version 17 or later, and copies a slot to its standbys.
+    pub(super) has_failover: bool,
 }
 
 #[derive(Default)]
@@ -39,6 +45,8 @@ pub(super) struct Table {
     /// What follows `FROM` in a query of its rows.
     pub(super) rows: String,
     pub(super) is_partitioned: bool,
+    /// The log has its stored generated columns.
+    pub(super) has_generated: bool,
     /// Begins the key of each record.
     pub(super) key_prefix: Vec<u8>,
     pub(super) publication: Version,
@@ -67,8 +75,25 @@ pub(super) fn tree(id: u32) -> String {
     )
 }
 
+/// Returns a query for the index that is the key of a table: the primary key, or else the replica identity.
+pub(super) fn key_index(table: &str) -> String {
+    format!(
+        "SELECT * FROM pg_index WHERE indrelid = {table} AND (indisprimary OR indisreplident) ORDER BY indisprimary DESC LIMIT 1"
+    )
+}
+
+/// Returns a query for the columns of that key: the name, the SQL that gives a text its type and collation, and a digest.
+pub(crate) fn key_columns(table: &str) -> String {
+    format!(
+        "SELECT attname::text, '::' || format_type(atttypid, -1) || coalesce(' COLLATE ' || nullif(attcollation, \
+         0)::regcollation::text, ''), concat_ws(' ', attname, atttypid, attcollation) FROM ({}) i, unnest(indkey::int2[]) WITH \
+         ORDINALITY k(number, place), pg_attribute WHERE place <= indnkeyatts AND attrelid = indrelid AND attnum = number ORDER BY place",
+        key_index(table)
+    )
+}
+
 impl<'a> Server<'a> {
-    pub(super) fn open(source: &'a PostgresSource) -> Result<Self> {
+    pub(super) fn open(source: &'a PostgresSource, database: &'a Database, handle: &Handle) -> Result<Self> {
         let session = login::session(&source.options)?;
         let sql =
             "SELECT current_database()::text, current_setting('wal_level'), current_setting('server_version_num')::int";
@@ -78,21 +103,13 @@ impl<'a> Server<'a> {
                 "change data capture needs PostgreSQL 14 or later with wal_level = logical: set it, and restart the server",
             ));
         }
-        let valid = |name: &str| -> String {
-            name.chars()
-                .map(|c| if c.is_ascii_alphanumeric() { c.to_ascii_lowercase() } else { '_' })
-                .take(63)
-                .collect()
-        };
-        let default = || valid(&format!("millpond_{}_{}", row.get::<_, &str>(0), source.identity()));
-        let slot = source.slot.clone().unwrap_or_else(default);
-        if slot.is_empty() || slot != valid(&slot) {
-            let what =
-                format!("the slot name {slot:?} is invalid: use up to 63 lowercase letters, digits and underscores");
-            return Err(Error::configuration(what));
-        }
+        let stored = handle.last_position().map(|stored| Position::decode(&stored)).transpose()?;
+        let slot = source.slot.clone().or(stored.map(|position| position.slot));
+        let slot = slot.unwrap_or_else(|| source.default_slot(handle.application(), row.get(0)));
+        check_slot(&slot)?;
         let publication = source.publication.clone().unwrap_or_else(|| slot.clone());
-        Ok(Server { source, session, publication, slot, can_publish_generated: row.get::<_, i32>(2) >= 180_000 })
+        let [has_failover, can_publish_generated] = [170_000, 180_000].map(|first| row.get::<_, i32>(2) >= first);
+        Ok(Server { source, database, session, publication, slot, can_publish_generated, has_failover })
     }
 
     pub(super) fn query(&self, what: &str, sql: &str) -> Result<Vec<Row>> {
@@ -150,7 +167,7 @@ impl<'a> Server<'a> {
     /// Describes the tables, and publishes them if all are usable. Reports a publication that blocks writes.
     pub(super) fn tables(&self, handle: &Handle) -> Result<Vec<Table>> {
         // Each table is unblocked even if an earlier one is refused.
-        let tables: Vec<_> = self.source.tables.iter().map(|label| self.table(label, handle)).collect();
+        let tables: Vec<_> = self.source.labels(&self.session)?.iter().map(|label| self.table(label, handle)).collect();
         let mut tables = tables.into_iter().collect::<Result<Vec<_>>>()?;
         for (at, table) in tables.iter().enumerate().filter(|_| self.source.is_list) {
             let ancestors = self.ancestors(table.id)?;
@@ -161,6 +178,8 @@ impl<'a> Server<'a> {
         }
         for table in &mut tables {
             table.publication = self.publish(table)?;
+            table.has_generated = table.publication.has_stored_columns;
+            self.check_generated(table)?;
             table.identity =
                 format!("{},{},{},{}", table.id, table.publication.ids, table.identity, table.skipped.join(" "));
         }
@@ -173,12 +192,12 @@ impl<'a> Server<'a> {
         let sql = format!(
             "SELECT oid, oid::regclass::text, relkind = 'p', EXISTS (SELECT FROM pg_inherits WHERE inhparent = oid) FROM pg_class \
              WHERE oid = to_regclass({})",
-            escape_literal(plain)
+            escape_literal(&self.source.in_sql(plain))
         );
         let row = self.query(&what, &sql)?.pop().ok_or_else(|| table.refusal("does not exist"))?;
         (table.id, table.name, table.is_partitioned) = (row.get(0), row.get(1), row.get(2));
         table.rows = format!("{}{}", if table.is_partitioned { "" } else { "ONLY " }, table.name);
-        let omits_children = !table.is_partitioned && plain == label && row.get(3);
+        let omits_children = !table.is_partitioned && plain == label && self.source.schema.is_none() && row.get(3);
         table.key_prefix = if self.source.is_list { table_field(label) } else { Vec::new() };
         let warning = self.unblock_writes(&table)?;
         warning.iter().for_each(|warning| handle.report_error(warning));
@@ -203,9 +222,10 @@ impl<'a> Server<'a> {
         let id = table.id;
         let sql = format!(
             "{} SELECT id, id::regclass::text, relkind = 'p' OR relkind = 'r' AND relpersistence = 'p', indimmediate, relkind = 'p' OR \
-             relreplident IN ('d', 'f') OR indisreplident FROM tree JOIN pg_class c ON c.oid = id LEFT JOIN pg_index ON indrelid = id \
-             AND indisprimary ORDER BY id <> {id}",
-            tree(id)
+             relreplident IN ('d', 'f') OR indisreplident FROM tree JOIN pg_class c ON c.oid = id LEFT JOIN LATERAL ({}) i ON true \
+             ORDER BY id <> {id}",
+            tree(id),
+            key_index("id")
         );
         for row in self.query(what, &sql)? {
             let why = match (row.get(2), row.get(3), row.get(4)) {
@@ -215,16 +235,11 @@ impl<'a> Server<'a> {
                 (_, _, Some(false)) => "does not log its primary key. Set its REPLICA IDENTITY to DEFAULT or FULL",
                 _ => continue,
             };
+            let why = format!("{why}{}", self.source.way_around());
             let partition = format!("has the partition {}, which {why}", row.get::<_, &str>(1));
-            return Err(table.refusal(if row.get::<_, u32>(0) == id { why } else { &partition }));
+            return Err(table.refusal(if row.get::<_, u32>(0) == id { &why } else { &partition }));
         }
-        let sql = format!(
-            "SELECT attname::text, '::' || format_type(atttypid, -1) || coalesce(' COLLATE ' || nullif(attcollation, \
-             0)::regcollation::text, ''), concat_ws(' ', attname, atttypid, attcollation) FROM pg_constraint, unnest(conkey) WITH \
-             ORDINALITY k(number, place), pg_attribute WHERE conrelid = {id} AND contype = 'p' AND attrelid = {id} AND attnum = number \
-             ORDER BY place"
-        );
-        let key = self.query(what, &sql)?;
+        let key = self.query(what, &key_columns(&id.to_string()))?;
         table.identity = key.iter().map(|row| row.get(2)).collect::<Vec<&str>>().join(",");
         table.key = key.iter().map(|row| (row.get(0), row.get(1))).collect();
         let columns = self.present_layout(&table)?.columns;
@@ -232,30 +247,39 @@ impl<'a> Server<'a> {
         self.check_publishable(&table).map(|()| table)
     }
 
-    /// Returns the names of the generated columns that the log can have.
-    pub(super) fn generated_columns(&self, table: &Table) -> Result<Vec<String>> {
-        if !self.can_publish_generated {
-            return Ok(Vec::new());
-        }
-        let sql =
-            format!("SELECT attname::text FROM pg_attribute WHERE attrelid = {} AND attgenerated = 's'", table.id);
-        Ok(self.query("cannot read the columns of the table", &sql)?.iter().map(|row| row.get(0)).collect())
+    /// Refuses a field for a column that the log lacks.
+    fn check_generated(&self, table: &Table) -> Result<()> {
+        let sql = format!(
+            "SELECT attname::text FROM pg_attribute WHERE attrelid = {} AND NOT attisdropped AND NOT {} AND {}",
+            table.id,
+            table.is_logged(),
+            table.is_kept("attname")
+        );
+        let names = self.query("cannot read the columns of the table", &sql)?.into_iter().map(|row| row.get(0));
+        names.into_iter().find(|name| self.database.needs(&table.label, name)).map_or(Ok(()), |name: String| {
+            Err(table.refusal(&format!(
+                "generates column {name}, whose values the log lacks: only PostgreSQL 18 publishes stored ones. Remove the field, or \
+                 accept that it stays empty by naming the column in `skip_columns`"
+            )))
+        })
     }
 
-    /// Returns the columns that the log has of a row that is written now, except generated ones.
+    /// Returns the columns that the log has of a row that is written now.
     pub(super) fn present_layout(&self, table: &Table) -> Result<Layout> {
         let sql = format!(
-            "SELECT attname::text, atttypid, atttypmod FROM pg_attribute WHERE attrelid = {} AND attnum > 0 AND NOT attisdropped AND \
-             attgenerated = '' ORDER BY attnum",
+            "SELECT attname::text, atttypid, atttypmod, {} FROM pg_attribute WHERE attrelid = {} AND attnum > 0 AND \
+             NOT attisdropped ORDER BY attnum",
+            table.is_logged(),
             table.id
         );
-        let rows = self.query("cannot read the columns of the table", &sql)?;
-        let columns: Vec<Column> =
-            rows.iter().map(|row| Column { name: row.get(0), type_id: row.get(1), modifier: row.get(2) }).collect();
+        let mut rows = self.query("cannot read the columns of the table", &sql)?;
         // A misspelt name would let personal data through.
-        if let Some(name) = table.skipped.iter().find(|name| columns.iter().all(|column| column.name != **name)) {
+        if let Some(name) = table.skipped.iter().find(|name| rows.iter().all(|row| row.get::<_, &str>(0) != *name)) {
             return Err(table.refusal(&format!("has no column {name}, which `skip_columns` names")));
         }
+        rows.retain(|row| row.get(3));
+        let columns: Vec<Column> =
+            rows.iter().map(|row| Column { name: row.get(0), type_id: row.get(1), modifier: row.get(2) }).collect();
         table
             .layout(self.types_of(&columns)?, columns)
             .ok_or_else(|| table.refusal("has a generated or skipped column in its primary key"))
@@ -350,6 +374,11 @@ impl Table {
                 let [was, then, is] = [before, logged, present].map(type_in);
                 then != is && (was == is || was.is_none())
             })
+    }
+
+    /// Returns the SQL condition that the log has the values of a row of `pg_attribute`.
+    pub(super) fn is_logged(&self) -> &'static str {
+        if self.has_generated { "attgenerated IN ('', 's')" } else { "attgenerated = ''" }
     }
 
     /// Returns the SQL condition that the name of a column is not skipped.

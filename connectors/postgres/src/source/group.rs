@@ -14,9 +14,12 @@ use super::copy::Copy;
 use super::position::Position;
 use super::record::size_bytes;
 
-/// Between two transactions, a group ends at this size or age.
+/// Between two transactions, a group ends at this size or age. In a store, the age is the batch interval.
 const GROUP_BYTES: usize = 1 << 20;
 const GROUP_AGE: Duration = Duration::from_millis(20);
+/// A position without records is stored when the log has grown by one of the server's files, or after this time.
+const QUIET_BYTES: u64 = 16 << 20;
+const QUIET_AGE: Duration = Duration::from_secs(150);
 /// Inside a transaction, a group ends at this size.
 const SPLIT_BYTES: usize = 2 << 20;
 /// The log takes groups of up to 8 MiB.
@@ -170,17 +173,20 @@ impl<'a> Group<'a> {
 
     /// Returns whether the group should be stored, if no transaction is open.
     pub(super) fn is_due(&self) -> bool {
+        let age = if self.server.source.is_remote { self.handle.batch_interval().max(GROUP_AGE) } else { GROUP_AGE };
+        let is_quiet = self.bytes == 0;
         // The first parts of a transaction wait for its end.
         self.stored.partial != self.position.partial
             || self.bytes >= GROUP_BYTES
-            || (self.bytes > 0 && self.stored_at.elapsed() >= GROUP_AGE)
+            || self.stored_at.elapsed() >= if is_quiet { QUIET_AGE } else { age }
+            || is_quiet && self.position.lsn.0 >= self.stored.lsn.0 + QUIET_BYTES
     }
 
-    /// Blocks until records and position are durable. `may_divide` lets a batch end here even inside a transaction.
-    pub(super) fn store(&mut self, may_divide: bool) -> Result<()> {
+    /// Blocks until records and position are durable.
+    pub(super) fn store(&mut self) -> Result<()> {
         self.sort()?;
         if !self.records.is_empty() || self.position != self.stored {
-            let position = self.position.encode(self.position.partial.is_some() && !may_divide)?;
+            let position = self.position.encode(self.position.partial.is_some())?;
             self.handle.store_batch_with_position(&self.records, &position)?;
             self.stored.clone_from(&self.position);
             self.records.clear();

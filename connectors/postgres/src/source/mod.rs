@@ -1,7 +1,8 @@
 //! [`PostgresSource`]: the rows of a table and their changes, from Postgres's log.
 //!
 //! - `wire` is a replication connection, `login` and `authentication` open it, and `pgoutput` parses its messages
-//! - `catalog` describes and checks the table, `publication` publishes it, and `slot` decides where reading continues
+//! - `names` finds the tables, and `origin` describes them for mirrors, whose rows are `texts`, or `typed` for a lake
+//! - `catalog` describes and checks a table, `publication` publishes it, and `slot` decides where reading continues
 //! - `survey` notices what the log does not show
 //! - `capture` turns messages into records, and `group` stores them with their `position`
 //! - `copy` reads the rows that existed before the slot
@@ -10,12 +11,15 @@
 mod any_change;
 mod authentication;
 mod capture;
-mod catalog;
+pub(crate) mod catalog;
 mod change;
 mod copy;
+pub(crate) mod fields;
 mod group;
 pub(crate) mod interval;
 mod login;
+mod names;
+mod origin;
 mod pgoutput;
 mod position;
 mod publication;
@@ -23,6 +27,8 @@ mod record;
 mod slot;
 mod survey;
 pub(crate) mod text;
+pub(crate) mod texts;
+mod typed;
 mod wire;
 
 use std::fmt;
@@ -31,13 +37,15 @@ use std::sync::atomic::AtomicBool;
 use std::sync::{Arc, mpsc};
 use std::time::Duration;
 
-use millpond_connector::source::{DataLoss, OwnedRecord, RecordRef, Use};
+use millpond_connector::source::{DataLoss, Origin, OwnedRecord, RecordRef, Use};
 use millpond_connector::source::{Receiver, ReceiverHandle, ReceiverSource};
 use millpond_connector::{BoxError, Error, ErrorKind, Result, guard};
 use serde::de::DeserializeOwned;
 
 pub use self::any_change::AnyChange;
 pub use self::change::{Change, ChangeKind, Columns};
+use self::names::without_only;
+use self::origin::Database;
 use self::position::Position;
 use crate::options::Options;
 use millpond_connector::extend::ReceiverSourceHints;
@@ -49,8 +57,8 @@ type Handle = ReceiverHandle<OwnedRecord>;
 
 /// Reads the rows of a table, and then every change, exactly once and in commit order.
 ///
-/// It needs PostgreSQL 14 or later with `wal_level = logical`, a role with `REPLICATION`, and a table with a primary key.
-/// Otherwise the context stops with an error of kind [`Configuration`](ErrorKind::Configuration) soon after its start. While the
+/// It needs PostgreSQL 14 or later with `wal_level = logical`, a role with `REPLICATION`, and a table with a primary key or
+/// `REPLICA IDENTITY USING INDEX`. Otherwise the context stops with an error of kind [`Configuration`](ErrorKind::Configuration) soon after its start. While the
 /// server is unavailable, the source reports errors to listeners and reconnects.
 ///
 /// The source creates a replication slot. **The server keeps its log for that slot while the pipeline is down**, so set
@@ -78,14 +86,16 @@ type Handle = ReceiverHandle<OwnedRecord>;
 ///     .on_data_loss(DataLoss::Skip)
 ///     .follow_rewrites(false)
 ///     .copy_range_rows(1_000)
-///     .transaction_limit_bytes(gibibytes(1))
 ///     .statement_timeout(minutes(5))
 ///     .root_certificate("root.crt");
 /// ```
 #[derive(Clone)]
 pub struct PostgresSource {
     options: Options,
+    /// With a schema, those that are copied first.
     tables: Arc<[String]>,
+    schema: Option<String>,
+    skipped_tables: Vec<String>,
     /// Whether records and the position name their tables.
     is_list: bool,
     follows_rewrites: bool,
@@ -95,7 +105,8 @@ pub struct PostgresSource {
     skipped_columns: Vec<String>,
     on_data_loss: DataLoss,
     range_rows: usize,
-    transaction_limit_bytes: u64,
+    /// The log is in a store.
+    is_remote: bool,
 }
 
 impl PostgresSource {
@@ -107,6 +118,8 @@ impl PostgresSource {
         let table = table.into();
         PostgresSource {
             tables: [table.clone()].into(),
+            schema: None,
+            skipped_tables: Vec::new(),
             is_list: false,
             follows_rewrites: true,
             resolves_domains: false,
@@ -117,7 +130,7 @@ impl PostgresSource {
             skipped_columns: Vec::new(),
             on_data_loss: DataLoss::Stop,
             range_rows: 10_000,
-            transaction_limit_bytes: 256 << 20,
+            is_remote: false,
         }
     }
 
@@ -142,8 +155,26 @@ impl PostgresSource {
         PostgresSource { tables, is_list: true, ..single }
     }
 
+    /// Like [`tables`](Self::tables), for all tables that a schema has now or gets later. Changes name them without the schema. Call
+    /// `as_tables` on the stream to mirror them.
+    pub fn schema(connection: impl Into<String>, schema: impl Into<String>) -> Self {
+        let schema = schema.into();
+        PostgresSource {
+            tables: [].into(),
+            schema: Some(schema.clone()),
+            is_list: true,
+            ..Self::table(connection, schema)
+        }
+    }
+
+    /// Leaves these tables of a [`schema`](Self::schema) out, such as those without a key. Default: none.
+    pub fn skip_tables<T: Into<String>>(mut self, names: impl IntoIterator<Item = T>) -> Self {
+        self.skipped_tables = names.into_iter().map(Into::into).collect();
+        self
+    }
+
     /// Names the replication slot: up to 63 lowercase letters, digits and underscores. Each source needs its own. Default:
-    /// `millpond_DATABASE_TABLE`, or `millpond_DATABASE_tables` for a list of tables.
+    /// the one that the source has, or else `millpond_APPLICATION_DATABASE_TABLE`. A list has `tables` at the end, and a schema its name.
     pub fn slot(mut self, name: impl Into<String>) -> Self {
         self.slot = Some(name.into());
         self
@@ -188,13 +219,6 @@ impl PostgresSource {
         self
     }
 
-    /// Maximum size of a transaction that stays in one batch. A larger one is divided, which is an incident. Default: 256 MiB, at most
-    /// 16 GiB. It also limits the memory for reading ahead in the log, after an update of a primary key that omits a large value.
-    pub fn transaction_limit_bytes(mut self, bytes: u64) -> Self {
-        self.transaction_limit_bytes = bytes.min(16 << 30);
-        self
-    }
-
     /// Maximum time of a query, and of silence on the replication connection. The source reconnects after it. Default: 1 minute,
     /// between 2 seconds and a day.
     pub fn statement_timeout(mut self, limit: Duration) -> Self {
@@ -212,57 +236,48 @@ impl PostgresSource {
     /// Decodes rows as `R`: a struct whose fields are named after columns, or a map. A row that does not fit is a malformed
     /// record.
     pub fn changes<R: DeserializeOwned + Send + 'static>(self) -> ReceiverSource<PostgresReceiver, Change<R>> {
-        self.decoded(true, change::decode)
+        self.decoded(Some(fields::fields_of::<R>()), change::decode)
     }
 
     /// Returns the changes of all tables in commit order. Their rows are decoded later, by `of_table` or [`AnyChange::of`].
     pub fn all_changes(self) -> ReceiverSource<PostgresReceiver, AnyChange> {
         let (tables, is_list) = (self.tables.clone(), self.is_list);
-        self.decoded(false, move |record| any_change::decode(record, &tables, is_list))
+        self.decoded(None, move |record| any_change::decode(record, &tables, is_list))
     }
 
+    /// `fields` is set if all rows have one type.
     fn decoded<T: Send + 'static>(
         self,
-        has_one_type: bool,
+        fields: Option<Option<Vec<String>>>,
         decode: impl Fn(&RecordRef<'_>) -> Result<T, BoxError> + Send + Sync + 'static,
     ) -> ReceiverSource<PostgresReceiver, T> {
         let (identity, is_loaded) = (self.identity().to_owned(), Arc::default());
+        let (database, has_one_type) = (Arc::new(Database::new(self.clone())), fields.is_some());
+        fields.into_iter().for_each(|fields| database.expect_fields(None, fields));
         ReceiverSource::raw(PostgresReceiver {
+            database: database.clone(),
             source: self,
             has_one_type,
             is_loaded: Arc::clone(&is_loaded),
             closed: None,
         })
         .loaded_when(is_loaded)
+        .of_origin(database)
         .of_kind("postgres")
         .identity(identity)
         .whole_transactions(Position::is_unfinished)
         .decode(decode)
     }
 
-    /// Stays the same when a list of tables changes.
-    fn identity(&self) -> &str {
-        if self.is_list { "tables" } else { without_only(&self.options.table) }
-    }
-
-    /// Returns the column that a name of `skip_columns` means in this table.
-    fn column_of<'n>(&self, table: &str, name: &'n str) -> Option<&'n str> {
-        if self.is_list { name.strip_prefix(without_only(table))?.strip_prefix('.') } else { Some(name) }
-    }
-
-    fn skipped_of(&self, table: &str) -> Vec<String> {
-        self.skipped_columns.iter().filter_map(|name| self.column_of(table, name)).map(String::from).collect()
-    }
-
     fn check(&self, has_one_type: bool) -> Result<()> {
-        let has_no_table = |name: &&String| self.tables.iter().all(|table| self.column_of(table, name).is_none());
-        Err(Error::configuration(match self.skipped_columns.iter().find(has_no_table) {
-            _ if self.tables.is_empty() => "the list of tables is empty: name at least one".into(),
-            _ if self.is_list && has_one_type => {
-                "a source with a list of tables needs all_changes(), not changes()".into()
+        Err(Error::configuration(match &self.schema {
+            _ if self.is_list && has_one_type => "a source with several tables needs all_changes(), not changes()",
+            Some(_) => return Ok(()),
+            None if self.tables.is_empty() => "the list of tables is empty: name at least one",
+            None if !self.skipped_tables.is_empty() => {
+                "skip_tables is for a schema: remove it, or the tables from the list"
             }
-            Some(name) => format!("skip_columns names {name}: write TABLE.COLUMN, with one of {}", self.options.table),
-            None => return Ok(()),
+            None => return self.check_skipped(&self.tables),
         }))
     }
 }
@@ -277,11 +292,6 @@ impl PostgresSource {
     }
 }
 
-/// Removes the `ONLY` of SQL from the name of a table.
-fn without_only(table: &str) -> &str {
-    table.split_once(' ').filter(|(word, _)| word.eq_ignore_ascii_case("only")).map_or(table, |(_, name)| name.trim())
-}
-
 impl fmt::Debug for PostgresSource {
     /// Leaves out the connection string, which may contain a password.
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
@@ -293,6 +303,7 @@ impl fmt::Debug for PostgresSource {
 #[derive(Debug)]
 pub struct PostgresReceiver {
     source: PostgresSource,
+    database: Arc<Database>,
     has_one_type: bool,
     is_loaded: Arc<AtomicBool>,
     /// Disconnects when the thread has closed its connections.
@@ -305,11 +316,11 @@ impl Receiver for PostgresReceiver {
     fn on_start(&mut self, handle: Handle) {
         let (source, is_loaded, (open, closed)) = (self.source.clone(), self.is_loaded.clone(), mpsc::channel());
         self.closed = Some(closed);
-        let has_one_type = self.has_one_type;
+        let (has_one_type, database) = (self.has_one_type, self.database.clone());
         handle.spawn("postgres changes", move |handle| {
             let _open = open;
             let panicked = |text| Err(Error::new(ErrorKind::Restart, format!("its receiver panicked: {text}")));
-            let run = || source.check(has_one_type).and_then(|()| capture::run(&source, handle, &is_loaded));
+            let run = || source.check(has_one_type).and_then(|()| capture::run(&source, &database, handle, &is_loaded));
             let outcome = guard::caught(run).unwrap_or_else(panicked);
             match outcome {
                 Err(error) if error.kind() == ErrorKind::Retry => return Err(error),
@@ -328,8 +339,14 @@ impl Receiver for PostgresReceiver {
 
     /// Copies a joined table first.
     fn expect_use(&mut self, usage: Use<'_>) {
-        if let Use::JoinedTable(joined) = usage {
-            Arc::make_mut(&mut self.source.tables).sort_by_key(|table| table != joined);
+        let source = &mut self.source;
+        match usage {
+            Use::JoinedTable(joined) if source.schema.is_some() => {
+                source.tables = source.tables.iter().cloned().chain([joined.to_owned()]).collect();
+            }
+            Use::JoinedTable(joined) => Arc::make_mut(&mut source.tables).sort_by_key(|table| table != joined),
+            Use::RemoteLog => source.is_remote = true,
+            _ => {}
         }
     }
 

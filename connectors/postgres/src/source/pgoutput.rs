@@ -13,8 +13,9 @@ const EPOCH_MS: u64 = 946_684_800_000;
 const COLUMNS_LIMIT: usize = 1600;
 
 pub(super) enum Message<'a> {
-    /// The server has sent all transactions that committed before this position.
-    Keepalive(Lsn),
+    /// The server has sent all transactions that committed before this position. With the flag, it waits for an acknowledgement,
+    /// as before it shuts down.
+    Keepalive(Lsn, bool),
     Begin {
         commit: Lsn,
         time_ms: u64,
@@ -46,7 +47,7 @@ pub(super) enum Message<'a> {
 pub(super) fn parse(body: &[u8]) -> Result<Message<'_>> {
     let mut input = Input(body);
     match input.u8()? {
-        b'k' => return Ok(Message::Keepalive(Lsn(input.u64()?))),
+        b'k' => return Ok(Message::Keepalive(Lsn(input.u64()?), body.last() == Some(&1))),
         // Two positions and the time of sending.
         b'w' => input.bytes(24)?,
         _ => return Err(malformed()),

@@ -9,7 +9,7 @@ use serde::{Deserialize, Serialize};
 use super::pgoutput::malformed;
 use super::record::Column;
 
-const VERSION: u8 = 4;
+const VERSION: u8 = 5;
 /// The limit of receivers for a position.
 const LIMIT_BYTES: usize = 64 << 10;
 
@@ -64,6 +64,18 @@ pub(super) struct TableState {
     pub(super) columns: Vec<Column>,
     pub(super) publication: Revision,
     pub(super) survey: Survey,
+    /// It follows all tables.
+    #[serde(skip)]
+    pub(super) readers: Readers,
+}
+
+/// What the program has got of a table.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+pub(super) struct Readers {
+    /// Each column once for each type of rows that has left it out.
+    pub(super) unread: Vec<String>,
+    /// The source has read no rows of the table before the copy that runs.
+    pub(super) is_first_copy: bool,
 }
 
 /// A version of the publication's row in the catalog.
@@ -170,7 +182,7 @@ impl Position {
     /// `is_unfinished` keeps the group in one batch with the next.
     pub(super) fn encode(&self, is_unfinished: bool) -> Result<Vec<u8>> {
         let mut bytes = vec![VERSION, is_unfinished.into()];
-        codec::encode(self, &mut bytes)?;
+        codec::encode(&(self, Vec::from_iter(self.tables.iter().map(|table| &table.readers))), &mut bytes)?;
         if bytes.len() > LIMIT_BYTES {
             return Err(Error::configuration(format!(
                 "the source needs {} bytes to describe its columns and partitions, and the limit is {LIMIT_BYTES}. Divide the \
@@ -187,7 +199,11 @@ impl Position {
             [1, _] => codec::decode(bytes.rest()).map(|single| Single::migrate(single, None, None)),
             [2, _] => codec::decode(bytes.rest()).map(|(single, seen)| Single::migrate(single, Some(seen), None)),
             [3, _] => codec::decode(bytes.rest()).map(|(single, seen, ceiling)| Single::migrate(single, seen, ceiling)),
-            [VERSION, _] => codec::decode(bytes.rest()),
+            [4, _] => codec::decode(bytes.rest()),
+            [VERSION, _] => codec::decode(bytes.rest()).map(|(mut position, readers): (Position, Vec<Readers>)| {
+                position.tables.iter_mut().zip(readers).for_each(|(table, readers)| table.readers = readers);
+                position
+            }),
             [other, _] => Err(bytes.unknown("version", other)),
         }
     }
@@ -239,6 +255,10 @@ mod tests {
             with(TableState { name: "t".into(), stale: Some("w".into()), is_refresh: true, survey, ..table });
         let bytes = b"\x04\x01\x01s\x02\x01l\x03\x01\x04\x05\x01\x01t\x079,8 6,i\x06\x01\x01\x01k\0\x01\x01\x01w\x01\x02id\x14\x01\
                       \x017\0\0\x01\x01\x01e\x08\x01\x09\0\x07\0\0\x01\x02\x03\x04\x06\x08";
+        assert_eq!(Position::decode(bytes).unwrap(), position);
+
+        let (mut position, bytes) = (position, &[b"\x05", &bytes[1..], b"\x01\x01\x01u\x01"].concat()[..]);
+        position.tables[0].readers = Readers { unread: vec!["u".into()], is_first_copy: true };
         assert_eq!(position.encode(true).unwrap(), bytes);
         assert_eq!(Position::decode(bytes).unwrap(), position);
         assert!((0..bytes.len()).all(|length| Position::decode(&bytes[..length]).is_err()));

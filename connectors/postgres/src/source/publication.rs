@@ -19,6 +19,7 @@ pub(super) struct Version {
     /// Of the publication, and of its entry for the table. Other ids mean that changes are missing.
     pub(super) ids: String,
     pub(super) revision: Revision,
+    pub(super) has_stored_columns: bool,
     /// The places of the rows of all publications up to this one, ascending.
     places: Vec<i64>,
 }
@@ -43,7 +44,6 @@ struct Publication {
     is_complete: bool,
     /// Whether it has updates or deletes of the table.
     needs_identity: bool,
-    has_stored_columns: bool,
     /// Whether the source may alter it, and drop it if it has a single table.
     is_own: bool,
 }
@@ -132,7 +132,7 @@ impl Server<'_> {
         );
         let cannot = |sql: &str| format!("{blocks}, and the source cannot run `{sql}`");
         Ok(match (obstacle, publication.is_own) {
-            (Obstacle::StoredColumn, _) if publication.has_stored_columns => None,
+            (Obstacle::StoredColumn, _) if publication.version.has_stored_columns => None,
             (Obstacle::StoredColumn, true) => {
                 // This loses no change, so it must not count as a gap. The comment commits with it, which is safe against a kill.
                 let what = cannot(&alter);
@@ -214,12 +214,16 @@ impl Server<'_> {
             let revision = Revision { xid, settings: row.get("settings"), last_place: row.get("last_place") };
             let is_plain = if self.source.is_list { is_named || !has_table } else { is_named && row.get("is_single") };
             Publication {
-                version: Version { ids: row.get("ids"), revision, places: row.get("places") },
+                version: Version {
+                    ids: row.get("ids"),
+                    revision,
+                    has_stored_columns: row.get("has_stored_columns"),
+                    places: row.get("places"),
+                },
                 has_table,
                 is_via_root: row.get("pubviaroot"),
                 is_complete: has_table && row.get("is_complete"),
                 needs_identity: has_table && row.get("needs_identity"),
-                has_stored_columns: row.get("has_stored_columns"),
                 // A publication with the default name need not have the comment.
                 is_own: is_plain
                     && row.get("is_owner")

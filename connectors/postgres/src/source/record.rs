@@ -9,6 +9,8 @@ use super::position::Lsn;
 
 /// Raise the version of receiver blocks with it, or an older program could skip the new changes as malformed.
 pub(super) const VERSION: u8 = 1;
+/// The body of `CopyFinished`, if the source has never had older rows of the table.
+pub(super) const FIRST_COPY: &[u8] = b"first";
 /// More than the log needs for a record besides its key and value.
 const OVERHEAD_BYTES: usize = 16;
 
@@ -27,10 +29,14 @@ pub(super) enum Value<'a> {
     Text(&'a str),
 }
 
-impl Value<'_> {
+impl<'a> Value<'a> {
+    pub(super) fn text(self) -> Option<&'a str> {
+        if let Value::Text(text) = self { Some(text) } else { None }
+    }
+
     /// Returns the text of a value in a key, which always has one.
     pub(super) fn to_text(self) -> String {
-        if let Value::Text(text) = self { text.to_owned() } else { String::new() }
+        self.text().unwrap_or_default().to_owned()
     }
 }
 

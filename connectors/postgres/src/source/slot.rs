@@ -9,7 +9,7 @@ use postgres_protocol::escape::escape_identifier;
 
 use super::catalog::{Server, Table};
 use super::pgoutput::malformed;
-use super::position::{Lsn, Position, TableState};
+use super::position::{Lsn, Position, Readers, TableState};
 use super::record::{Header, Kind};
 use super::wire::Wire;
 use super::{Handle, retry};
@@ -23,6 +23,8 @@ pub(super) struct Slot {
     pub(super) status: String,
     /// The column `invalidation_reason` of version 17 and later.
     invalidation: String,
+    /// Standbys get a copy of it.
+    has_failover: bool,
 }
 
 /// The answer to `IDENTIFY_SYSTEM`.
@@ -52,7 +54,7 @@ pub(super) fn resume(server: &Server<'_>, tables: &[Table], wire: &mut Wire, han
              slot is that of another pipeline, choose another name with `slot`. Drop it only if it is unused: SELECT pg_drop_replication_slot('{name}')"
         )));
     }
-    let is_new = position.lsn == Lsn(0);
+    let (is_new, has_position) = (position.lsn == Lsn(0), !position.slot.is_empty());
     let of_slot = if is_new { None } else { cause_of_gap(server, wire, &position, &system, slot.as_ref())? };
     let (mut earlier, mut announcements, mut keeps_slot) = (std::mem::take(&mut position.tables), Vec::new(), false);
     for table in tables {
@@ -60,7 +62,9 @@ pub(super) fn resume(server: &Server<'_>, tables: &[Table], wire: &mut Wire, han
         let found = earlier.extract_if(.., |state| state.name == name).next();
         let mut state = found.unwrap_or(TableState { name, ..TableState::default() });
         if is_new || state.generation == 0 {
+            let is_first_copy = is_new && (state.generation == 0 && !has_position || state.readers.is_first_copy);
             announcements.extend(begin_copy(server, table, &mut state, position.lsn, "")?);
+            state.readers.is_first_copy = is_first_copy;
         } else if let Some(cause) = of_slot.as_deref().or((state.identity != table.identity).then_some(REPLACED)) {
             let (label, from, to) = (&table.label, position.lsn, system.end);
             let mut gap = format!(
@@ -75,6 +79,7 @@ pub(super) fn resume(server: &Server<'_>, tables: &[Table], wire: &mut Wire, han
             check_publication(server, table, &mut state, handle)?;
             keeps_slot = true;
         }
+        note_readers(server, table, &mut state);
         position.tables.push(state);
     }
     (position.system, position.timeline, position.slot) = (system.id, system.timeline, name.clone());
@@ -88,6 +93,9 @@ pub(super) fn resume(server: &Server<'_>, tables: &[Table], wire: &mut Wire, han
     } else if !announcements.is_empty() {
         handle.store_batch_with_position(&announcements, &position.encode(position.partial.is_some())?)?;
     }
+    if keeps_slot && server.has_failover && slot.is_some_and(|slot| !slot.has_failover) {
+        let [] = wire.command(&format!("ALTER_REPLICATION_SLOT \"{name}\" (FAILOVER true)"))?;
+    }
     let publication = escape_identifier(&server.publication).replace('\'', "''");
     let options = format!("proto_version '1', publication_names '{publication}', messages 'true'");
     let [] = wire.command(&format!("START_REPLICATION SLOT \"{name}\" LOGICAL {} ({options})", position.lsn))?;
@@ -95,6 +103,19 @@ pub(super) fn resume(server: &Server<'_>, tables: &[Table], wire: &mut Wire, han
     match server.find_slot()? {
         Some(slot) if slot.confirmed <= position.lsn => Ok(position),
         _ => Err(retry(format!("replication slot {name} has moved while the source connected"))),
+    }
+}
+
+/// Notes which columns the program leaves out. Asks for a refresh if it reads one that it has left out before.
+pub(super) fn note_readers(server: &Server<'_>, table: &Table, state: &mut TableState) {
+    let unread = server.database.unread(&table.label, state.columns.iter().map(|column| &column.name));
+    let before = std::mem::replace(&mut state.readers.unread, unread);
+    let count = |names: &[String], name: &String| names.iter().filter(|other| *other == name).count();
+    let mut names = state.columns.iter().map(|column| &column.name);
+    if let Some(name) = names.find(|name| count(&state.readers.unread, name) < count(&before, name)) {
+        let cause = format!("the program reads column {name} of table {} now", table.label);
+        tracing::info!("{cause}, so the table is copied again");
+        state.stale.get_or_insert(cause);
     }
 }
 
@@ -208,6 +229,7 @@ fn begin_copy(
         state.columns = server.present_layout(table)?.columns;
     }
     (state.copied, state.ceiling, state.is_refresh, state.stale) = (Some(Vec::new()), None, false, None);
+    state.readers = Readers::default();
     state.identity.clone_from(&table.identity);
     state.publication.clone_from(&table.publication.revision);
     state.survey = server.survey(table)?.survey;
@@ -222,10 +244,26 @@ impl Server<'_> {
 
     pub(super) fn find_slot(&self) -> Result<Option<Slot>> {
         let list = "coalesce(confirmed_flush_lsn, '0/0')::text, coalesce(wal_status, ''), \
-                    coalesce(to_jsonb(pg_replication_slots) ->> 'invalidation_reason', '')";
+                    coalesce(to_jsonb(pg_replication_slots) ->> 'invalidation_reason', ''), \
+                    (to_jsonb(pg_replication_slots) ->> 'failover' = 'true') IS TRUE";
         let row = self.select_of_slot("read", list)?;
-        row.map(|row| Ok(Slot { confirmed: Lsn::parse(row.get(0))?, status: row.get(1), invalidation: row.get(2) }))
-            .transpose()
+        row.map(|row| {
+            Ok(Slot {
+                confirmed: Lsn::parse(row.get(0))?,
+                status: row.get(1),
+                invalidation: row.get(2),
+                has_failover: row.get(3),
+            })
+        })
+        .transpose()
+    }
+
+    /// A standby keeps its copy of a new slot only when the slot has passed a list of the running transactions. The server logs one
+    /// every 15 seconds, and this logs one now if the role may.
+    pub(super) fn hasten_standbys(&self) -> Result<()> {
+        let sql = "DO $$ BEGIN IF has_function_privilege('pg_log_standby_snapshot()', 'execute') THEN \
+                   PERFORM pg_log_standby_snapshot(); END IF; END $$";
+        self.session.execute("cannot log the running transactions", sql)
     }
 
     fn is_slot_streaming(&self) -> Result<bool> {
@@ -245,7 +283,9 @@ impl Server<'_> {
     fn replace_slot(&self) -> Result<Lsn> {
         self.select_of_slot("drop", "pg_drop_replication_slot(slot_name)")?;
         let what = format!("cannot create replication slot {}, which waits for all open transactions", self.slot);
-        let create = format!("SELECT lsn::text FROM pg_create_logical_replication_slot('{}', 'pgoutput')", self.slot);
+        let failover = if self.has_failover { ", failover => true" } else { "" };
+        let create =
+            format!("SELECT lsn::text FROM pg_create_logical_replication_slot('{}', 'pgoutput'{failover})", self.slot);
         let lsn = Lsn::parse(self.query_one(&what, &create)?.get(0))?;
         let now: String = self.query_one(&what, "SELECT pg_current_xact_id()::text")?.get(0);
         let have_ended = format!("SELECT pg_snapshot_xmin(pg_current_snapshot()) > '{now}'");

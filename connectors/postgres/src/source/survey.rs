@@ -9,7 +9,7 @@
 
 use millpond_connector::Result;
 
-use super::catalog::{Server, Table, tree};
+use super::catalog::{Server, Table, key_index, tree};
 use super::position::{Lsn, Part, Survey, Values};
 
 const WHAT: &str = "cannot look for changes that the log does not show";
@@ -99,8 +99,9 @@ impl Server<'_> {
         let sql = format!(
             "{tree} SELECT id, link::text::oid, relfilenode, reltoastrelid, relfilenode IN (0, id) AND EXISTS (SELECT FROM \
              pg_attribute a JOIN pg_attribute s USING (attrelid) WHERE attrelid = id AND a.attnum > 0 AND s.attnum = -1 AND \
-             a.xmin = s.xmin AND a.cmin = s.cmin), coalesce((SELECT k.xmin::text::oid FROM pg_class k JOIN pg_index ON \
-             indexrelid = k.oid WHERE indrelid = id AND indisprimary), 0) FROM tree JOIN pg_class c ON c.oid = id ORDER BY id"
+             a.xmin = s.xmin AND a.cmin = s.cmin), coalesce((SELECT k.xmin::text::oid FROM pg_class k JOIN ({}) i ON \
+             indexrelid = k.oid), 0) FROM tree JOIN pg_class c ON c.oid = id ORDER BY id",
+            key_index("id")
         );
         let rows = self.query(WHAT, &sql)?;
         let parts = rows
@@ -109,7 +110,8 @@ impl Server<'_> {
             .collect();
         let origins = rows.iter().map(|row| Origin { is_native: row.get(4), file_xid: row.get(5) }).collect();
         let columns = format!(
-            "pg_attribute c WHERE attrelid = {id} AND attnum > 0 AND NOT attisdropped AND attgenerated = '' AND {}",
+            "pg_attribute c WHERE attrelid = {id} AND attnum > 0 AND NOT attisdropped AND {} AND {}",
+            table.is_logged(),
             table.is_kept("attname")
         );
         let sql = format!(
@@ -215,8 +217,9 @@ impl Server<'_> {
     fn has_values_after(&self, table: &Table, column: i16) -> Result<bool> {
         let sql = format!(
             "SELECT coalesce(string_agg(quote_ident(attname), ', '), 'NULL') FROM pg_attribute WHERE attrelid = {} AND \
-             attnum > {column} AND NOT attisdropped AND attgenerated = '' AND {}",
+             attnum > {column} AND NOT attisdropped AND {} AND {}",
             table.id,
+            table.is_logged(),
             table.is_kept("attname")
         );
         let columns: String = self.query_one(WHAT, &sql)?.get(0);

@@ -164,11 +164,13 @@ impl<'a> Field<'a> {
     }
 
     fn bytes(&self) -> Result<Vec<u8>> {
-        let digits = self.text()?.strip_prefix("\\x");
-        let byte = |digits: &str, at: usize| u8::from_str_radix(digits.get(at..at + 2)?, 16).ok();
-        let bytes = digits.and_then(|digits| (0..digits.len()).step_by(2).map(|at| byte(digits, at)).collect());
-        bytes.ok_or_else(|| Error::custom("it is not a bytea"))
+        bytes_of(self.text()?).ok_or_else(|| Error::custom("it is not a bytea"))
     }
+}
+
+pub(super) fn bytes_of(text: &str) -> Option<Vec<u8>> {
+    let digits = text.strip_prefix("\\x")?;
+    (0..digits.len()).step_by(2).map(|at| u8::from_str_radix(digits.get(at..at + 2)?, 16).ok()).collect()
 }
 
 /// Divides an array or a multirange into its elements.

@@ -85,13 +85,12 @@ fn a_schema_change_is_reported_once_and_a_row_that_no_longer_fits_stops_the_pipe
 }
 
 #[test]
-fn a_transaction_above_the_limit_is_reported_and_complete() {
+fn a_transaction_of_many_blocks_is_in_one_batch() {
     let shop = Shop::with("ALTER TABLE orders ADD padding text");
-    let running = shop.copied(shop.source().transaction_limit_bytes(1000));
+    let running = shop.copied(shop.source());
     shop.sql("INSERT INTO orders SELECT generate_series(1, 5), 0, '', repeat('x', 1000000)");
     shop.await_change(&running, "insert 5");
-    assert!(running.prometheus().contains("divided_transaction"));
-    assert_eq!(shop.batches::<Change<Order>>("changes").concat().len(), 2 + 5);
+    assert_eq!(shop.batches::<Change<Order>>("changes").last().unwrap().len(), 5);
 }
 
 #[test]

@@ -5,6 +5,7 @@
 //! - `partitions` and `several` check more than one relation, and `unlogged` what the log does not show
 //! - `writable` checks that the application can still write its table
 //! - `tables` checks joins, also in a cluster
+//! - `mirrors` checks copies of a schema, large transactions and corrected rows
 //! - `killed` runs the chaos suite
 
 mod access;
@@ -12,6 +13,7 @@ mod changes;
 mod copy;
 mod gaps;
 mod killed;
+mod mirrors;
 mod moves;
 mod partitions;
 mod round_trip;

@@ -84,8 +84,7 @@ fn a_row_that_keeps_its_key_gets_its_value_after_later_updates() {
 #[test]
 fn a_value_that_cannot_be_checked_within_the_limit_is_reported() {
     let shop = Shop::with(ROWS);
-    let later = "COMMIT; INSERT INTO orders SELECT generate_series(10, 999); UPDATE orders SET version = version";
-    let source = || shop.source().transaction_limit_bytes(20_000);
-    assert_eq!(partial_inserts(&shop, source, &moves(&[(1, 3)], later)), [0; 0]);
-    assert_says(&shop.await_error("may belong to another row"), "transaction_limit_bytes(20000)");
+    let later = "COMMIT; INSERT INTO orders SELECT generate_series(10, 79), 0, repeat('0', 1000000); UPDATE orders SET version = 0 WHERE id = 3";
+    assert_eq!(partial_inserts(&shop, || shop.source(), &moves(&[(1, 3)], later)), [0; 0]);
+    assert_says(&shop.await_error("may belong to another row"), "REPLICA IDENTITY FULL");
 }

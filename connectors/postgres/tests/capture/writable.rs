@@ -111,7 +111,10 @@ fn a_publication_without_the_comment_is_corrected_without_a_gap() {
     let running = shop.start(source.clone());
     shop.await_change(&running, "delete 2");
     shop.stop(running);
-    assert_eq!(shop.changes()[4..], ["insert 3", "update 1", "delete 2"]);
+    // The generated column is published now, so a copy brings its values in between.
+    let mut changes = shop.changes();
+    changes.retain(|change| ["insert", "update", "delete"].iter().any(|kind| change.starts_with(kind)));
+    assert_eq!(changes, ["insert 3", "update 1", "delete 2"]);
 
     shop.sql(&format!("ALTER PUBLICATION {} SET (publish = 'insert, update, delete, truncate')", shop.database));
     assert_says(&shop.refusal(source), "was altered");

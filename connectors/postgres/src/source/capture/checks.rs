@@ -9,8 +9,12 @@ use crate::source::{retry, slot};
 
 impl Capture<'_> {
     pub(super) fn check(&mut self) -> Result<()> {
-        for (at, now) in self.server.tables(self.handle)?.iter().enumerate() {
-            if now.identity != self.tables[at].identity {
+        let tables = self.server.tables(self.handle)?;
+        if tables.iter().map(|table| &table.label).ne(self.tables.iter().map(|table| &table.label)) {
+            return Err(retry("the schema has gained or lost a table"));
+        }
+        for (at, now) in tables.iter().enumerate() {
+            if now.identity != self.tables[at].identity || now.has_generated != self.tables[at].has_generated {
                 return Err(retry(format!("the definition of table {} has changed", now.label)));
             }
             slot::check_publication(self.server, now, &mut self.group.position.tables[at], self.handle)?;

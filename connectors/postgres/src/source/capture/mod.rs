@@ -9,33 +9,34 @@ use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant, SystemTime};
 
-use millpond_connector::incidents::Incident;
-use millpond_connector::remedy::option;
 use millpond_connector::source::OwnedRecord;
 use millpond_connector::{Error, Result};
 
 use self::ahead::Ahead;
-use self::relations::{Relation, remove_at};
+use self::relations::Relation;
 use super::catalog::{Server, Table};
 use super::group::Group;
+use super::origin::Database;
 use super::pgoutput::{self, Message, malformed};
 use super::position::{Lsn, Position};
-use super::record::{Column, Header, Kind, Layout, Value, size_bytes};
+use super::record::{Column, FIRST_COPY, Header, Kind, Layout, Value, size_bytes};
 use super::survey::Findings;
 use super::wire::Wire;
 use super::{Handle, PostgresSource, login, slot};
 
-/// Time between two acknowledgements. The position of an idle table is stored as often, so that the slot follows the log.
+/// Time between two acknowledgements.
 const ACKNOWLEDGE_INTERVAL: Duration = Duration::from_secs(1);
 /// Changes that arrive later than this are a backlog.
 const BACKLOG_AGE: Duration = Duration::from_secs(2);
 /// Time between two looks at table and slot.
 const CHECK_INTERVAL: Duration = Duration::from_secs(5);
+/// For this long after a start, the source helps standbys to get the slot.
+const STANDBY_TIME: Duration = Duration::from_secs(30);
 
 /// Connects, and captures changes until the source stops. Whenever `is_loaded` is clear, sets it once the copy and the
 /// backlog are stored.
-pub(super) fn run(source: &PostgresSource, handle: &Handle, is_loaded: &AtomicBool) -> Result<()> {
-    let server = &Server::open(source)?;
+pub(super) fn run(source: &PostgresSource, database: &Database, handle: &Handle, is_loaded: &AtomicBool) -> Result<()> {
+    let server = &Server::open(source, database, handle)?;
     let mut wire = login::replication(&source.options, &server.session)?;
     let tables = &server.tables(handle)?;
     let position = slot::resume(server, tables, &mut wire, handle)?;
@@ -46,6 +47,7 @@ pub(super) fn run(source: &PostgresSource, handle: &Handle, is_loaded: &AtomicBo
         wire,
         ahead: Ahead::default(),
         failure: None,
+        is_awaited: false,
         writer_end: None,
         group: Group::new(handle, server, tables, position)?,
         transaction: Transaction::default(),
@@ -54,7 +56,7 @@ pub(super) fn run(source: &PostgresSource, handle: &Handle, is_loaded: &AtomicBo
         counts_all: source.is_list || tables[0].is_partitioned,
     };
     (0..tables.len()).try_for_each(|at| capture.survey(at))?;
-    let mut backlog_end = None;
+    let (mut backlog_end, began) = (None, Instant::now());
     let (mut acknowledged, mut checked, mut newest_commit) = (Instant::now(), Instant::now(), Lsn(0));
     while !handle.is_stopped() {
         if backlog_end.is_none() && !is_loaded.load(Ordering::Acquire) {
@@ -63,10 +65,11 @@ pub(super) fn run(source: &PostgresSource, handle: &Handle, is_loaded: &AtomicBo
         }
         capture.receive_some()?;
         let Transaction { is_open, commit, time_ms, .. } = capture.transaction;
-        let is_time = acknowledged.elapsed() >= ACKNOWLEDGE_INTERVAL;
+        let is_awaited = std::mem::take(&mut capture.is_awaited);
+        let is_time = is_awaited || acknowledged.elapsed() >= ACKNOWLEDGE_INTERVAL;
         let ends_load = |at: &Position| !at.is_copying() && backlog_end.is_some_and(|end| at.lsn >= end);
-        if !is_open && (is_time || capture.group.is_due() || ends_load(&capture.group.position)) {
-            capture.group.store(false)?;
+        if !is_open && (is_awaited || capture.group.is_due() || ends_load(&capture.group.position)) {
+            capture.group.store()?;
         }
         if ends_load(&capture.group.stored) {
             is_loaded.store(true, Ordering::Release);
@@ -83,6 +86,9 @@ pub(super) fn run(source: &PostgresSource, handle: &Handle, is_loaded: &AtomicBo
         }
         if checked.elapsed() >= CHECK_INTERVAL {
             capture.check()?;
+            if server.has_failover && began.elapsed() < STANDBY_TIME {
+                server.hasten_standbys()?;
+            }
             checked = Instant::now();
         }
     }
@@ -99,8 +105,6 @@ struct Transaction {
     /// Number of its changes so far, and of those that an earlier connection has stored.
     changes: u64,
     stored_changes: u64,
-    bytes: u64,
-    is_divided: bool,
     /// Whether it was reported for a value from the table that the log could not confirm.
     is_unchecked: bool,
     is_mark: bool,
@@ -114,6 +118,8 @@ struct Capture<'a> {
     ahead: Ahead,
     /// The error of the server that follows the messages in `ahead`.
     failure: Option<Error>,
+    /// The server waits until all that it has sent is acknowledged.
+    is_awaited: bool,
     /// The transaction that was last searched in the log, and a position after its commit.
     writer_end: Option<(u32, Lsn)>,
     group: Group<'a>,
@@ -155,7 +161,8 @@ impl Capture<'_> {
     fn receive(&mut self, message: Message<'_>) -> Result<()> {
         let position = &mut self.group.position;
         match message {
-            Message::Keepalive(sent) if !self.transaction.is_open && position.partial.is_none() => {
+            Message::Keepalive(sent, is_awaited) if !self.transaction.is_open && position.partial.is_none() => {
+                self.is_awaited |= is_awaited;
                 position.lsn = position.lsn.max(sent);
             }
             Message::Begin { commit, time_ms, xid } => {
@@ -170,7 +177,7 @@ impl Capture<'_> {
                 if self.transaction.is_mark {
                     self.reach_mark()?;
                 } else if self.group.is_due() {
-                    self.group.store(false)?;
+                    self.group.store()?;
                 }
             }
             Message::Relation { table, columns } => self.describe(table, columns)?,
@@ -216,6 +223,7 @@ impl Capture<'_> {
             self.handle.report_error(&text);
             self.group.add(at, self.header(at, Kind::SchemaChanged).record(Vec::new(), text.as_bytes()))?;
             self.group.position.tables[at].columns = columns;
+            slot::note_readers(self.server, table, &mut self.group.position.tables[at]);
         }
         Ok(())
     }
@@ -224,15 +232,14 @@ impl Capture<'_> {
         &mut self,
         id: u32,
         is_update: bool,
-        mut old: Option<Vec<Value<'m>>>,
-        mut new: Option<Vec<Value<'m>>>,
+        old: Option<Vec<Value<'m>>>,
+        new: Option<Vec<Value<'m>>>,
     ) -> Result<()> {
         let relation = self.relations.get_mut(&id).ok_or_else(malformed)?;
         let at = relation.table;
         if self.group.is_waiting(at) {
             return Ok(());
         }
-        old.iter_mut().chain(&mut new).for_each(|values| remove_at(values, &relation.generated));
         if !std::mem::replace(&mut relation.is_noted, true) {
             match relation.layout.as_ref().map(|layout| layout.columns.clone()) {
                 Some(columns) => self.note_columns(at, columns)?,
@@ -300,36 +307,27 @@ impl Capture<'_> {
 
     /// Stores a part of the transaction if the group is full.
     fn make_room(&mut self, bytes: usize) -> Result<()> {
-        let (transaction, limit) = (&mut self.transaction, self.server.source.transaction_limit_bytes);
-        transaction.bytes += bytes as u64;
-        if self.group.has_room_for(bytes) {
-            return Ok(());
-        }
-        if transaction.bytes > limit && !std::mem::replace(&mut transaction.is_divided, true) {
-            let setting = option("transaction_limit_bytes", limit);
-            let what =
-                format!("the transaction at {} exceeds {setting}, and is divided among batches", transaction.commit);
-            self.handle.incidents().note(Incident::DividedTransaction, 1, what);
-        }
-        self.group.store(transaction.is_divided)
+        if self.group.has_room_for(bytes) { Ok(()) } else { self.group.store() }
     }
 
     /// Stores the range that ends at this mark, in one group with the progress of the copy, and reads the next one.
     fn reach_mark(&mut self) -> Result<()> {
-        self.group.store(false)?;
+        self.group.store()?;
         for at in 0..self.tables.len() {
             let Some(range) = self.group.copies[at].range.take() else { continue };
             self.note_columns(at, range.columns)?;
             let header = self.header(at, Kind::Copied);
             range.rows.into_iter().try_for_each(|(key, row)| self.group.add(at, header.record(key, &row)))?;
             if range.end.is_none() {
-                self.group.add(at, self.header(at, Kind::CopyFinished).record(Vec::new(), &[]))?;
+                let is_first = std::mem::take(&mut self.group.position.tables[at].readers.is_first_copy);
+                let body = if is_first { FIRST_COPY } else { &[] };
+                self.group.add(at, self.header(at, Kind::CopyFinished).record(Vec::new(), body))?;
                 tracing::info!(table = self.tables[at].label, "the copy is complete");
             }
             let state = &mut self.group.position.tables[at];
             state.ceiling = range.ceiling.filter(|_| range.end.is_some());
             state.copied = range.end;
-            self.group.store(false)?;
+            self.group.store()?;
         }
         self.relations.values_mut().for_each(|relation| relation.is_noted = false);
         self.group.read_range()

@@ -6,12 +6,14 @@
 use std::time::Instant;
 
 use millpond_connector::incidents::Incident;
-use millpond_connector::remedy::option;
 use millpond_connector::{Error, ErrorKind, Result};
 
 use super::ahead::Fact;
 use super::{ACKNOWLEDGE_INTERVAL, Capture};
 use crate::source::record::{complete, fields, key_texts};
+
+/// Maximum size of the messages that are read ahead.
+const AHEAD_LIMIT_BYTES: usize = 64 << 20;
 
 impl Capture<'_> {
     /// Returns a row with its omitted values, or as it is if it has left its new key again.
@@ -30,12 +32,11 @@ impl Capture<'_> {
             None if !std::mem::replace(&mut self.transaction.is_unchecked, true) => {
                 self.handle.report_error(format_args!(
                     "the transaction at {} has changed a primary key of table {}, and the log omits a large value. The \
-                     source cannot read far enough ahead within {}, so until later changes \
-                     arrive, the value from the table may belong to another row. Raise the limit, or set REPLICA \
-                     IDENTITY FULL",
+                     source cannot read far enough ahead within {} MiB, so until later changes arrive, the value from the \
+                     table may belong to another row. Set REPLICA IDENTITY FULL",
                     self.transaction.commit,
                     table.label,
-                    option("transaction_limit_bytes", self.server.source.transaction_limit_bytes)
+                    AHEAD_LIMIT_BYTES >> 20
                 ));
             }
             _ => {}
@@ -61,7 +62,7 @@ impl Capture<'_> {
             if self.ahead.has(&Fact::Committed(writer)) || end.is_some_and(|end| end <= self.ahead.reached) {
                 return Ok(Some(false));
             }
-            if self.ahead.bytes as u64 > self.server.source.transaction_limit_bytes || self.failure.is_some() {
+            if self.ahead.bytes > AHEAD_LIMIT_BYTES || self.failure.is_some() {
                 return Ok(None);
             }
             // The log does not name subtransactions, so a mark must end the search for one.

@@ -10,40 +10,21 @@ pub(super) struct Relation {
     pub(super) table: usize,
     /// The columns of its rows in the log. `None` if they lack the primary key.
     pub(super) layout: Option<Layout>,
-    /// Ascending indices of the values that a row in the log has besides these. They are published only to keep the table
-    /// writable.
-    pub(super) generated: Vec<usize>,
     /// Whether the columns were compared with those of the newest record, and of the current range.
     pub(super) is_noted: bool,
 }
 
-/// Removes the items at these ascending indices.
-pub(super) fn remove_at<T>(items: &mut Vec<T>, indices: &[usize]) {
-    for &at in indices.iter().rev() {
-        if at < items.len() {
-            items.remove(at);
-        }
-    }
-}
-
 impl Capture<'_> {
     /// The server describes a relation again after each `ATTACH` and `DETACH`.
-    pub(super) fn describe(&mut self, id: u32, mut columns: Vec<(Column, bool)>) -> Result<()> {
+    pub(super) fn describe(&mut self, id: u32, columns: Vec<(Column, bool)>) -> Result<()> {
         self.relations.remove(&id);
         let Some(at) = self.table_of(id, &columns)? else { return Ok(()) };
-        let (table, state) = (&self.tables[at], &self.group.position.tables[at]);
-        let names = self.server.generated_columns(table)?;
-        // The catalog is newer than the log, in which a column of that name may still be an ordinary one. During the copy, rows
-        // must have the columns that its queries read.
-        let is_captured = |column: &Column| state.copied.is_none() && state.columns.contains(column);
-        let is_generated = |column: &Column| names.contains(&column.name) && !is_captured(column);
-        let generated: Vec<usize> = (0..columns.len()).filter(|at| is_generated(&columns[*at].0)).collect();
-        remove_at(&mut columns, &generated);
+        let table = &self.tables[at];
         let (columns, is_logged): (Vec<_>, Vec<_>) = columns.into_iter().unzip();
         let layout = table
             .layout(self.server.types_of(&columns)?, columns)
             .filter(|layout| layout.key.iter().all(|at| is_logged[*at]));
-        self.relations.insert(id, Relation { table: at, layout, generated, is_noted: false });
+        self.relations.insert(id, Relation { table: at, layout, is_noted: false });
         Ok(())
     }
 

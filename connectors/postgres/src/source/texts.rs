@@ -1,0 +1,55 @@
+//! The changes of all tables as edits of one table of texts, from which mirrors are made.
+
+use millpond_connector::source::{RowEdit, Stamp, TableEdit, TextRow};
+use millpond_connector::{BoxError, Result};
+
+use super::AnyChange;
+use super::record::{FIRST_COPY, Header, Kind, Value, fields};
+
+/// The name of a table in its source, and the texts of a primary key, each followed by a zero byte.
+pub type TextKey = (String, String);
+
+/// Returns what a change does to the texts, if anything.
+pub fn text_edit(change: &AnyChange) -> Result<Option<(Stamp, TableEdit<TextKey, TextRow>)>> {
+    let (table, (key, value)) = (change.table().to_owned(), change.encoded());
+    let (Header { kind, generation, .. }, body) = Header::split(value)?;
+    let edit = match kind {
+        Kind::SchemaChanged | Kind::CopyStarted => return Ok(None),
+        // To look for older rows takes a pass over all tables.
+        Kind::CopyFinished if body == FIRST_COPY => return Ok(None),
+        Kind::CopyFinished | Kind::Truncate => {
+            return Ok(Some((Stamp::default(), TableEdit::RemoveOlderOf(table, generation))));
+        }
+        Kind::Delete => RowEdit::Remove,
+        Kind::Copied | Kind::Insert | Kind::Update => match whole(body, &TextRow::default())? {
+            Some(row) => RowEdit::Put(row),
+            None if kind == Kind::Update => RowEdit::Patch(body.to_vec()),
+            None => RowEdit::Remove,
+        },
+    };
+    let mut texts = String::new();
+    fields(key)?.iter().for_each(|field| texts.extend([field.value.text().unwrap_or_default(), "\0"]));
+    Ok(Some((Stamp::default(), TableEdit::Row { key: (table, texts), generation, edit })))
+}
+
+/// Applies an update that omits large values.
+pub fn patch_texts(row: Option<&TextRow>, patch: &[u8]) -> Result<Option<TextRow>, BoxError> {
+    // A table that is being copied again gets the whole row later.
+    let Some(row) = row else { return Ok(None) };
+    Ok(Some(whole(patch, row)?.unwrap_or_else(|| row.clone())))
+}
+
+/// Returns a row with its omitted values from `before`, or `None` if that lacks one.
+fn whole(body: &[u8], before: &TextRow) -> Result<Option<TextRow>> {
+    let mut row = TextRow::with_capacity(body.len());
+    for field in fields(body)? {
+        match (field.value, || before.columns().find(|(name, _)| *name == field.name)) {
+            (Value::Omitted, stored) => match stored() {
+                Some((_, text)) => row.push(field.name, text),
+                None => return Ok(None),
+            },
+            (value, _) => row.push(field.name, value.text()),
+        }
+    }
+    Ok(Some(row))
+}
