@@ -2,9 +2,11 @@
 
 use millpond::datum::Token;
 use millpond::postgres::{AnyChange, ChangeKind, Columns, PostgresSource};
-use millpond::source::{RowEdit, Stamp, TableEdit};
-use millpond::{BoxError, Datum, Error, ErrorKind, Graph, Result};
+use millpond::sink::{MirrorAll, trailing};
+use millpond::source::{RowEdit, Stamp, TableEdit, TextRow};
+use millpond::{BoxError, Datum, Error, ErrorKind, Graph, PostgresTables, Result, Tables};
 use pyo3::prelude::*;
+use pyo3::types::PyDict;
 
 use crate::arguments::{Arguments, unknown};
 use crate::convert::{self, Encoder};
@@ -12,26 +14,59 @@ use crate::function::{failed, result_of};
 use crate::gil::attach;
 use crate::graph::{Records, compose, count, list, parts};
 use crate::keys::KeyType;
-use crate::receivers;
-use millpond::extend::PostgresSourceTypes;
+use crate::{lake, receivers, sinks};
+use millpond::extend::{PostgresSourceTypes, StreamOrigin};
 
-pub(crate) fn add<'g>(graph: &Graph<'g>, name: &str, options: &Arguments<'_>) -> Result<Records<'g>> {
-    let mut source = match options.optional::<String>("table")? {
-        Some(table) => PostgresSource::table(options.text("connection")?, table),
-        None => PostgresSource::tables(options.text("connection")?, options.get::<Vec<String>>("tables")?),
+pub(crate) fn add<'g>(graph: &Graph<'g>, node: &Arguments<'_>, options: &Arguments<'_>) -> Result<Records<'g>> {
+    let changes =
+        receivers::add(graph, &node.text("name")?, options, source(options)?.resolve_domains().all_changes())?;
+    if let Some(origin) = changes.origin() {
+        let tables = node.get::<Vec<(String, Option<Vec<String>>)>>("table_fields")?;
+        tables.into_iter().for_each(|(table, fields)| origin.expect_fields(Some(&table), fields));
+    }
+    // Unlike `map`, this lets `event_time` follow.
+    Ok(changes.try_map_chunks(|chunk| chunk.iter().map(texts).collect::<Result<_>>()))
+}
+
+/// Adds a source whose rows go to its mirrors without Python.
+pub(crate) fn mirror_all(graph: &Graph<'_>, node: &Arguments<'_>) -> Result<()> {
+    let (name, options) = (node.text("name")?, node.part("source")?.ok_or_else(|| unknown("source"))?);
+    let changes = receivers::add(graph, &name, &options, source(&options)?.all_changes())?;
+    let tables = changes.as_tables(&format!("{name}.tables"));
+    for sink in node.get::<Vec<Bound<'_, PyDict>>>("mirrors")?.into_iter().map(Arguments) {
+        match &*sink.text("kind")? {
+            "postgres" => mirror(&tables, &sink, sinks::postgres(&sink)?)?,
+            "delta" => mirror(&tables, &sink, lake::delta::<TextRow>(&sink)?)?,
+            _ => mirror(&tables, &sink, lake::iceberg::<TextRow>(&sink)?)?,
+        }
+    }
+    Ok(())
+}
+
+fn mirror(tables: &Tables<'_>, options: &Arguments<'_>, sink: impl MirrorAll) -> Result<()> {
+    match (options.text("name")?, options.optional("trailing_limit_bytes")?) {
+        (name, Some(limit_bytes)) => tables.mirror(&name, trailing(sink).limit_bytes(limit_bytes)),
+        (name, None) => tables.mirror(&name, sink),
+    }
+    Ok(())
+}
+
+fn source(options: &Arguments<'_>) -> Result<PostgresSource> {
+    let connection = options.text("connection")?;
+    let mut source = match (options.optional::<String>("schema")?, options.optional::<String>("table")?) {
+        (Some(schema), _) => PostgresSource::schema(connection, schema),
+        (_, Some(table)) => PostgresSource::table(connection, table),
+        _ => PostgresSource::tables(connection, options.get::<Vec<String>>("tables")?),
     };
+    source = options.set::<_, Vec<String>>(source, "skip_tables", PostgresSource::skip_tables)?;
     source = options.set::<_, String>(source, "slot", PostgresSource::slot)?;
     source = options.set::<_, String>(source, "publication", PostgresSource::publication)?;
     source = options.set::<_, String>(source, "root_certificate", PostgresSource::root_certificate)?;
     source = options.set::<_, Vec<String>>(source, "skip_columns", PostgresSource::skip_columns)?;
     source = options.set(source, "follow_rewrites", PostgresSource::follow_rewrites)?;
     source = options.set(source, "copy_range_rows", PostgresSource::copy_range_rows)?;
-    source = options.set(source, "transaction_limit_bytes", PostgresSource::transaction_limit_bytes)?;
     source = options.set_duration(source, "statement_timeout", PostgresSource::statement_timeout)?;
-    source = options.set_data_loss(source, "on_data_loss", PostgresSource::on_data_loss)?;
-    let changes = receivers::add(graph, name, options, source.resolve_domains().all_changes())?;
-    // Unlike `map`, this lets `event_time` follow.
-    Ok(changes.try_map_chunks(|chunk| chunk.iter().map(texts).collect::<Result<_>>()))
+    options.set_data_loss(source, "on_data_loss", PostgresSource::on_data_loss)
 }
 
 /// Returns what `millpond.postgres.Parser` reads, with its origin.

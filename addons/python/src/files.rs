@@ -4,7 +4,7 @@ use std::collections::HashMap;
 use std::path::Path;
 
 use millpond::datum::Token;
-use millpond::extend::{Cell, DecodeRow, Row};
+use millpond::extend::{Cell, DecodeRow, FileSourceUnpacked, Row, parquet_row, unpack_parquet};
 use millpond::source::{Csv, DataLoss, DateOrder, DecimalMark, FileSource, Quotes, RecordRef};
 use millpond::{Datum, Result};
 use pyo3::prelude::*;
@@ -38,6 +38,9 @@ pub(crate) fn source(node: &Arguments<'_>, source: &Arguments<'_>, decode: Decod
             "scalar" => files.json::<()>().decode(decode),
             _ => files.json::<serde::de::IgnoredAny>().decode(decode),
         },
+        "parquet" => files.unpacked(unpack_parquet).decode(|record| {
+            parquet_row(record.value().unwrap_or_default()).map(|row| documents::with_origin(&row, record))
+        }),
         "bytes" => return Ok(files.of_bytes().decode(decode)),
         _ => return Ok(files.decode(decode)),
     };

@@ -55,7 +55,10 @@ impl<'g> Stream<'g> {
 
 /// The streams that later nodes still read, by the number of their node, with the number of these readers.
 #[derive(Default)]
-pub(crate) struct Streams<'g>(Vec<(Option<Stream<'g>>, usize)>, crate::models::Models<'g>);
+pub(crate) struct Streams<'g>(Vec<(Option<Stream<'g>>, usize)>, crate::models::Models<'g>, pub(crate) Origins);
+
+/// The table in a database that each mirror copies.
+pub(crate) type Origins = std::collections::HashMap<String, millpond::source::OriginTable>;
 
 impl<'g> Streams<'g> {
     /// Returns the stream that an argument of a node names.
@@ -97,7 +100,8 @@ pub(crate) fn describe(graph: &Graph<'_>, nodes: &[Py<PyDict>], is_test: bool) -
                 }
                 // It follows its operator directly.
                 "late" => late.take().map(Stream::Records),
-                "sink" => sinks::add(streams.take(&node, "input")?, &node, is_test).map(|()| None)?,
+                "sink" => sinks::add(streams.take(&node, "input")?, &node, &streams.2, is_test).map(|()| None)?,
+                "tables" => crate::changes::mirror_all(graph, &node).map(|()| None)?,
                 "for_each_batch" => for_each_batch(streams.take(&node, "input")?.records(), &node).map(|()| None)?,
                 operator @ ("map_with_collection" | "count_window" | "count_distinct_by_key") => {
                     Some(crate::collections::apply(operator, streams.take(&node, "input")?, &node)?)

@@ -2,6 +2,7 @@
 
 use millpond::objects::{ColumnType, DeltaSink, FieldType, IcebergSink, ObjectFiles, ObjectSink, Parquet, TableSink};
 use millpond::sink::{EncodedSink, IntoSink, ValueOnly};
+use millpond::source::OriginTable;
 use millpond::{Datum, Result};
 use pyo3::prelude::*;
 
@@ -10,29 +11,38 @@ use crate::sinks::{AnySink, objects};
 use millpond::extend::ObjectSinkEnums;
 use millpond::extend::TableSinkEnums;
 
-pub(crate) fn sink(options: &Arguments<'_>) -> Result<(AnySink, Parquet<Datum>)> {
-    let files = || options.set_settings(ObjectFiles::at(options.text("path")?), ObjectFiles::setting);
+pub(crate) fn sink(options: &Arguments<'_>, origin: Option<&OriginTable>) -> Result<(AnySink, Parquet<Datum>)> {
     Ok(match &*options.text("kind")? {
         "parquet" => {
-            let parquet = ObjectSink::parquet(files()?).schema(schema(options.get("fields")?)?);
+            let parquet = ObjectSink::parquet(files(options)?).schema(schema(options.get("fields")?)?);
             let parquet = with_members(parquet, options, ObjectSink::enum_members)?;
             parts(objects(with_types(parquet, options, ObjectSink::column_type)?, options)?)
         }
-        "delta" => {
-            let delta = table(DeltaSink::to(files()?), options)?;
-            parts(options.set(delta, "compaction_files", DeltaSink::compaction_files)?)
-        }
-        _ => {
-            let mut iceberg = table(IcebergSink::to(options.text("catalog")?, options.text("table")?), options)?;
-            iceberg = options.set::<_, String>(iceberg, "warehouse", IcebergSink::warehouse)?;
-            iceberg = options.set::<_, String>(iceberg, "root_certificate", IcebergSink::root_certificate)?;
-            iceberg = options.set_each(iceberg, "headers", IcebergSink::header)?;
-            iceberg = options.set(iceberg, "oauth", |iceberg, [url, id, secret, scope]: [String; 4]| {
-                iceberg.oauth(&url, &id, &secret, &scope)
-            })?;
-            parts(options.set_settings(iceberg, IcebergSink::storage_setting)?)
-        }
+        "delta" => parts(with_columns(delta(options)?, options, origin)?),
+        _ => parts(with_columns(iceberg(options)?, options, origin)?),
     })
+}
+
+fn files(options: &Arguments<'_>) -> Result<ObjectFiles> {
+    options.set_settings(ObjectFiles::at(options.text("path")?), ObjectFiles::setting)
+}
+
+pub(crate) fn delta<T>(options: &Arguments<'_>) -> Result<DeltaSink<T>> {
+    options.set(table(DeltaSink::to(files(options)?), options)?, "compaction_files", DeltaSink::compaction_files)
+}
+
+pub(crate) fn iceberg<T>(options: &Arguments<'_>) -> Result<IcebergSink<T>> {
+    let mut iceberg = table(IcebergSink::to(options.text("catalog")?, options.text("table")?), options)?;
+    iceberg = options.set::<_, String>(iceberg, "warehouse", IcebergSink::warehouse)?;
+    iceberg = options.set::<_, String>(iceberg, "root_certificate", IcebergSink::root_certificate)?;
+    iceberg = options.set_each(iceberg, "headers", IcebergSink::header)?;
+    iceberg = options.set(iceberg, "oauth", |iceberg, [url, id, secret, scope]: [String; 4]| {
+        iceberg.oauth(&url, &id, &secret, &scope)
+    })?;
+    iceberg = options.set(iceberg, "aws_signing_name", |iceberg, name: String| {
+        iceberg.aws_signing_name(if name == "glue" { "glue" } else { "s3tables" })
+    })?;
+    options.set_settings(iceberg, IcebergSink::storage_setting)
 }
 
 fn parts(sink: impl EncodedSink<Datum, ValueOnly, Encoder = Parquet<Datum>>) -> (AnySink, Parquet<Datum>) {
@@ -63,9 +73,18 @@ fn with_members<S>(sink: S, options: &Arguments<'_>, set: impl Fn(S, String, Mem
     Ok(enums.into_iter().fold(sink, |sink, (name, members)| set(sink, name, members)))
 }
 
-fn table<F>(sink: TableSink<Datum, F>, options: &Arguments<'_>) -> Result<TableSink<Datum, F>> {
-    let mut sink = with_types(sink.schema(schema(options.get("fields")?)?), options, TableSink::column_type)?;
-    sink = with_members(sink, options, TableSink::enum_members)?;
+fn with_columns<F>(
+    sink: TableSink<Datum, F>,
+    options: &Arguments<'_>,
+    origin: Option<&OriginTable>,
+) -> Result<TableSink<Datum, F>> {
+    let sink = with_types(sink.schema(schema(options.get("fields")?)?), options, TableSink::column_type)?;
+    let sink = with_members(sink, options, TableSink::enum_members)?;
+    Ok(if options.flag("mirror")? { sink.of_mirror(origin.cloned(), options.get("timestamps")?) } else { sink })
+}
+
+fn table<T, F>(mut sink: TableSink<T, F>, options: &Arguments<'_>) -> Result<TableSink<T, F>> {
+    sink = options.set_flag(sink, "shared", TableSink::shared)?;
     sink = options.set::<_, Vec<String>>(sink, "partition_by", TableSink::partition_by)?;
     sink = options.set::<_, Vec<String>>(sink, "upsert", TableSink::upsert)?;
     sink = options.set_each(sink, "properties", TableSink::property)?;

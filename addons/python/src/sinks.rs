@@ -15,13 +15,13 @@ use crate::arguments::{Arguments, unknown};
 use crate::events;
 use crate::function::failed;
 use crate::gil::attach;
-use crate::graph::Stream;
+use crate::graph::{Origins, Stream};
 use crate::kafka_output::{Whole, is_output};
 use crate::own_sink::OwnSink;
 use crate::published::{Publisher, Target, is_member, to_json};
 use crate::sources::object_files;
 
-pub(crate) fn add(stream: Stream<'_>, node: &Arguments<'_>, is_test: bool) -> Result<()> {
+pub(crate) fn add(stream: Stream<'_>, node: &Arguments<'_>, origins: &Origins, is_test: bool) -> Result<()> {
     let (name, sink) = (node.text("name")?, node.part("sink")?.ok_or_else(|| unknown("sink"))?);
     let format = match sink.text("format")?.as_str() {
         "text" => Format::Text,
@@ -46,7 +46,12 @@ pub(crate) fn add(stream: Stream<'_>, node: &Arguments<'_>, is_test: bool) -> Re
             Whole::of(&sink, kafka(&sink)?).map(|(kafka, whole)| (AnySink(kafka.into_sink()), Some(whole), None))?
         }
         "parquet" | "delta" | "iceberg" => {
-            crate::lake::sink(&sink).map(|(sink, columns)| (sink, None, Some(columns)))?
+            crate::lake::sink(&sink, origins.get(&name)).map(|(sink, columns)| (sink, None, Some(columns)))?
+        }
+        "postgres" if is_mirror => {
+            let mut table = postgres(&sink)?;
+            origins.get(&name).into_iter().for_each(|origin| Mirror::<(), ()>::copies(&mut table, origin.clone()));
+            (AnySink(Mirror::<(), ()>::into_mirror(table)?.0.into_sink()), None, None)
         }
         _ => (connect(&sink, format)?, None, None),
     };
@@ -146,20 +151,22 @@ fn connect(sink: &Arguments<'_>, format: Format) -> Result<AnySink> {
             (Some(files), _) => objects(ObjectSink::json(files), sink)?.into_sink(),
         },
         "transactional" => OwnSink::new(sink)?.into_sink(),
-        "postgres" => {
-            let table = PostgresSink::to(sink.text("connection")?, sink.text("table")?);
-            let table = sink.set::<_, Vec<String>>(table, "upsert", PostgresSink::upsert)?;
-            let table = sink.set_flag(table, "patches", PostgresSink::patches)?;
-            let table = sink.set::<_, Vec<String>>(table, "columns", PostgresSink::columns)?;
-            let table = sink.set::<_, Vec<String>>(table, "optional_columns", PostgresSink::optional_columns)?;
-            let table = sink.set::<_, String>(table, "root_certificate", PostgresSink::root_certificate)?;
-            let table = sink.set::<_, String>(table, "cursor_table", PostgresSink::cursor_table)?;
-            let table = sink.set_duration(table, "statement_timeout", PostgresSink::statement_timeout)?;
-            let table = sink.set_duration(table, "server_timeout", PostgresSink::server_timeout)?;
-            if sink.flag("mirror")? { Mirror::<(), ()>::into_mirror(table)?.0.into_sink() } else { table.into_sink() }
-        }
+        "postgres" => postgres(sink)?.into_sink(),
         other => return Err(unknown(other)),
     }))
+}
+
+pub(crate) fn postgres(sink: &Arguments<'_>) -> Result<PostgresSink> {
+    let table = PostgresSink::to(sink.text("connection")?, sink.text("table")?);
+    let table = sink.set::<_, Vec<String>>(table, "upsert", PostgresSink::upsert)?;
+    let table = sink.set_flag(table, "patches", PostgresSink::patches)?;
+    let table = sink.set_flag(table, "shared", PostgresSink::shared)?;
+    let table = sink.set::<_, Vec<String>>(table, "columns", PostgresSink::columns)?;
+    let table = sink.set::<_, Vec<String>>(table, "optional_columns", PostgresSink::optional_columns)?;
+    let table = sink.set::<_, String>(table, "root_certificate", PostgresSink::root_certificate)?;
+    let table = sink.set::<_, String>(table, "cursor_table", PostgresSink::cursor_table)?;
+    let table = sink.set_duration(table, "statement_timeout", PostgresSink::statement_timeout)?;
+    sink.set_duration(table, "server_timeout", PostgresSink::server_timeout)
 }
 
 fn kafka(sink: &Arguments<'_>) -> Result<KafkaSink> {
@@ -181,7 +188,8 @@ fn kafka(sink: &Arguments<'_>) -> Result<KafkaSink> {
     let kafka = sink.set::<_, String>(kafka, "offsets_group", KafkaSink::offsets_group)?;
     let kafka = sink.set_duration(kafka, "broker_timeout", KafkaSink::broker_timeout)?;
     let kafka = sink.set_flag(kafka, "at_least_once", KafkaSink::at_least_once)?;
-    sink.set_settings(kafka, KafkaSink::setting)
+    let kafka = sink.set_settings(sink.set_flag(kafka, "shared", KafkaSink::shared)?, KafkaSink::setting)?;
+    Ok(if sink.flag("is_copy")? { Mirror::<(), ()>::into_mirror(kafka)?.0 } else { kafka })
 }
 
 fn local<E: Send + 'static>(files: FileSink<E>, sink: &Arguments<'_>) -> Result<FileSink<E>> {

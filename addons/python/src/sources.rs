@@ -47,7 +47,7 @@ pub(crate) fn add<'g>(graph: &Graph<'g>, node: &Arguments<'_>) -> Result<Stream<
             let receiver = own_sources::receiver(&source)?.decode(own_sources::decoder(node, decode)?);
             receivers::add(graph, &name, &source, receiver)?
         }
-        "postgres" => crate::changes::add(graph, &name, &source)?,
+        "postgres" => crate::changes::add(graph, node, &source)?,
         "socket" => receivers::add(graph, &name, &source, receivers::socket(&source)?.decode(decode))?,
         "http" => receivers::add(graph, &name, &source, receivers::http(&source)?.raw().decode(decode))?,
         "kinesis" => receivers::add(graph, &name, &source, receivers::kinesis(&source)?.raw().decode(decode))?,

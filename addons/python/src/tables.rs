@@ -107,9 +107,11 @@ pub(crate) fn apply<'g>(operator: &str, node: &Arguments<'_>, streams: &mut Stre
                 _ => Datum::default(),
             })
         }
-        ("mirrored", Stream::Table(table)) => table
-            .mirrored(&node.text("sink")?)
-            .map_values(|(row, is_removed)| Datum::pair(&row, &Token::Bool(is_removed).into())),
+        ("mirrored", Stream::Table(table)) => {
+            let sink = node.text("sink")?;
+            streams.2.extend(table.origin().map(|origin| (sink.clone(), origin)));
+            table.mirrored(&sink).map_values(|(row, is_removed)| Datum::pair(&row, &Token::Bool(is_removed).into()))
+        }
         ("table_updates", Stream::Table(table)) if node.flag("with_before")? => table
             .differences()
             .map_values(|rows| Datum::pair(&rows.before.unwrap_or_default(), &rows.after.unwrap_or_default())),

@@ -68,10 +68,10 @@ def test_a_swap_deletes_no_row_that_others_refer_to(shop, tmp_path):
         CREATE TABLE notes (id int REFERENCES users ON DELETE CASCADE); INSERT INTO notes VALUES (1)""",
     )
     app, batches = context(tmp_path, recovery_attempts=0), mp.Channel()
-    app.source("in", batches).flat_map(iter).to_table("rows").mirror("out", mp.PostgresSink(shop, "users"))
-    with pytest.raises(mp.Error, match="DEFERRABLE"), app.start():
+    app.source("in", batches).flat_map(iter).to_table("rows").mirror("out", mp.PostgresSink(shop, "users"), shared=True)
+    with app.start():
         batches.push_blocking([(1, "b"), (2, "a")])
-    assert psql(shop, "TABLE notes") == ["1"]
+    assert (psql(shop, "TABLE notes"), psql(shop, "TABLE users ORDER BY id")) == (["1"], ["1|b", "2|a"])
 
 
 def test_an_upsert_that_deletes_keeps_the_order_of_a_key(shop, tmp_path):
@@ -195,7 +195,8 @@ def mirrored(reader):
 
 
 def test_a_cluster_joins_by_time_and_aggregates_through_a_rescale_and_fills_a_new_mirror(brokers, tmp_path):
-    create(brokers, "asof-prices", "asof-sales", "asof-out", "asof-added", "asof-last", settings={"retention.ms": "-1"})
+    create(brokers, "asof-prices", "asof-sales", settings={"retention.ms": "-1"})
+    create(brokers, "asof-out", "asof-added", "asof-last", settings={"cleanup.policy": "compact"})
     (versions, sales, sql, tables), steps = drawn_sales(random.Random(1), NOON), [STEPS[8]]
     clusters = {n: mp.Cluster(brokers, checkpoints=str(tmp_path / f"store-{n}"), tasks=n, only=range(n)) for n in (2, 4)}
     readers = {name: Reader(brokers, f"asof-{name}") for name in ("out", "added", "last")}
@@ -221,7 +222,8 @@ def test_a_cluster_joins_by_time_and_aggregates_through_a_rescale_and_fills_a_ne
 
 
 def test_a_key_that_two_rows_claim_is_counted_and_keeps_its_first_owner(brokers, tmp_path):
-    create(brokers, "desks-in", "desks-out")
+    create(brokers, "desks-in")
+    create(brokers, "desks-out", settings={"cleanup.policy": "compact"})
     cluster, reader = (
         mp.Cluster(brokers, checkpoints=str(tmp_path / "store"), tasks=2, only=range(2)),
         Reader(brokers, "desks-out"),

@@ -53,7 +53,7 @@ from millpond.schemas import Schema, SchemaFormat, SchemaRegistry
 from millpond.state import LiveState
 from millpond.state_tables import StateTables
 from millpond.streams import DStream
-from millpond.tables import Lookup, Table
+from millpond.tables import Lookup, Table, Tables
 from millpond.views import View
 
 __all__ = [
@@ -130,6 +130,7 @@ __all__ = [
     "StreamingContext",
     "Subscription",
     "Table",
+    "Tables",
     "TableOptions",
     "TaskFailed",
     "Transaction",

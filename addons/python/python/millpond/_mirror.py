@@ -2,33 +2,41 @@
 
 from __future__ import annotations
 
+import copy
 from collections import Counter
 from collections.abc import Mapping
 from typing import TYPE_CHECKING, Any
 
 from millpond import _codec
 from millpond._plan import Node
+from millpond._postgres import WithDocuments
 from millpond.connectors import Sink
 
 if TYPE_CHECKING:
     from millpond.streams import DStream
 
 
-def add(changes: DStream[tuple[Any, tuple[Any, bool]]], name: str, sink: Sink) -> None:
+def add(changes: DStream[tuple[Any, tuple[Any, bool]]], name: str, sink: Sink, shared: bool) -> None:
     """Each change has a row, and whether that was removed."""
-    arguments = getattr(sink, "_arguments", {})
+    arguments = getattr(sink, "_arguments", {}) | {"shared": shared}
     if arguments.get("kind") == "kafka":
+        sink = copy.copy(sink)
+        sink._arguments = arguments | {"is_copy": True}
         return changes.sink(name, sink, key=lambda one: one[0], value=lambda one: None if one[1][1] else one[1][0])
     if arguments.get("kind") not in ("postgres", "delta", "iceberg"):
         raise TypeError(
             f"mirror needs a name and a PostgresSink, KafkaSink, DeltaSink or IcebergSink. For {sink!r}, write updates()"
         )
+    if arguments.get("fields", ()) is None:
+        raise TypeError(f"mirror `{name}` needs a sink with a row_type, which gives the columns of its table")
     if arguments["kind"] != "postgres" and not arguments["upsert"]:
         raise ValueError(f"mirror `{name}` needs the columns for the key of a row. Name them in upsert=")
     check = arguments.get("check") or (lambda row: row)
 
     def record(change: tuple[Any, tuple[Any, bool]]) -> tuple[Any, bool | None]:
         key, (row, is_removed) = change
+        if type(row) is WithDocuments and arguments["kind"] == "postgres" and not arguments["json_values"]:
+            row = row.with_texts()
         written = (key, row) if arguments["kind"] == "postgres" else check(_with_key(key, row, arguments))
         return written, None if is_removed else True
 

@@ -11,7 +11,7 @@ from millpond import _functions, _omitted, _version
 from millpond.aggregations import Aggregation
 from millpond.errors import ConfigurationError
 
-OUTPUTS = ("sink", "for_each_batch", "discard", "publish", "answer")
+OUTPUTS = ("sink", "for_each_batch", "discard", "publish", "answer", "tables")
 KEY_TYPES: dict[type | None, str] = {str: "str", int: "int", bytes: "bytes", object: "any", None: "any"}
 
 

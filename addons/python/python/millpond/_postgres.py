@@ -40,6 +40,9 @@ _IDS: dict[type, dict[int, int]] = {
 _KINDS = {one: (cls, one == pair[1]) for cls, ids in _IDS.items() for pair in ids.items() for one in pair}
 _BITS = range(1560, 1564)
 _MONEY = 790, 791
+_JSONB = 3802
+_DOCUMENTS = {114, 199, _JSONB, 3807}
+_INEXACT = re.compile(r'^["n]|\d\.\d')
 
 
 def _interval(text: str) -> timedelta:
@@ -162,6 +165,24 @@ def _only(annotation: Any) -> Any:
     return options[0] if len(options) == 1 else Any
 
 
+class WithDocuments(dict[str, Any]):
+    """A row with JSON that its value does not tell exactly, such as `null`, a string or a long fraction. A mirror writes the text."""
+
+    documents: dict[str, tuple[str, str]]
+    """By column: the text, and the `repr` of the value that it has given."""
+
+    def with_texts(self) -> dict[str, Any]:
+        return self | {name: text for name, (text, made) in self.documents.items() if name in self and repr(self[name]) == made}
+
+
+def _with_documents(row: dict[str, Any], documents: dict[str, tuple[str, str]]) -> dict[str, Any]:
+    if not documents:
+        return row
+    row = WithDocuments(row)
+    row.documents = documents
+    return row
+
+
 class Rows:
     """Converts the columns of a table for one type of rows."""
 
@@ -173,6 +194,7 @@ class Rows:
         library, hints = _libraries.library_of(cls), _types.field_hints(annotation)
         self._columns = {column: _Column(hints.get(name, Any), library, flags) for column, name in _fields(cls).items()}
         self._other = _Column([Any, *typing.get_args(annotation)][-1] if cls is dict else Any, None, flags)
+        self._keeps_documents = cls is dict and self._other._wanted in (Any, object)
         self._takes_all = cls is dict or getattr(cls, "model_config", {}).get("extra") == "allow"
         self.warnings = [f"column {name}: {warning}" for name, column in self._columns.items() for warning in column.warnings]
         self._plan = functools.cache(self._planned)
@@ -198,7 +220,15 @@ class Rows:
         return parts[0] if len(parts) == 1 else parts or None
 
     def columns(self, cells: list[Cell]) -> dict[str, Any]:
-        return self._read(cells, False)
+        values = self._read(cells, False)
+        if not self._keeps_documents:
+            return values
+        inexact = (cell for cell in cells if cell[1] in _DOCUMENTS and (cell[1] != _JSONB or _INEXACT.search(cell[2] or "")))
+        return _with_documents(values, {name: (text, repr(values[name])) for name, _, text in inexact if text})
+
+    def fields(self) -> list[str] | None:
+        """Returns the columns that it reads, or None for all."""
+        return None if self._takes_all else list(self._columns)
 
     def row(self, cells: list[Cell]) -> Any:
         return _maker(self._class)(self.columns(cells))
@@ -244,12 +274,14 @@ def _with_keys(required: set[str], columns: dict[str, Any]) -> dict[str, Any]:
 
 def patched(old: Any, columns: Mapping[str, Any], omitted: list[str]) -> Any:
     """Returns a row with new columns, and with its old values for the omitted ones. The native module calls it."""
-    cls: Any = type(old)
+    cls: Any = dict if isinstance(old, dict) else type(old)
     names = {column: _fields(cls).get(column, column) for column in omitted}
     try:
         if isinstance(old, dict):
             values = {**columns, **{column: old[column] for column in omitted}}
-            return {column: None for column in old if column in values} | values
+            documents = {name: one for name, one in getattr(old, "documents", {}).items() if name in omitted}
+            documents |= getattr(columns, "documents", {})
+            return _with_documents({column: None for column in old if column in values} | values, documents)
         kept = {column: getattr(old, name) for column, name in names.items()}
     except (AttributeError, KeyError) as error:
         advice = "Set REPLICA IDENTITY FULL, and copy the table again"

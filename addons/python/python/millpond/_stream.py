@@ -70,6 +70,8 @@ class Stream:
             raise TypeError("the rows of a table have no key function. Use PostgresSink(..., upsert=[column])")
         if key is not None and sink._arguments["format"] == "columns":
             raise TypeError("rows with columns have no key function. Return the whole row from value=")
+        if sink._arguments.get("fields", ()) is None:
+            raise TypeError(f"sink `{name}` needs a row_type, which gives the columns of its table")
         node, is_text = self._node, sink._arguments["format"] == "text"
         if key is not None or (value is not None and is_text):
             key_of = (lambda _: None) if key is None else _functions.checked(key, "sink")

@@ -70,6 +70,8 @@ class FileSource(Source):
     and rows that do not fit their type, are counted and dropped; otherwise they are errors.
     With `fixed_length`, a record is that many bytes.
 
+    With `format="parquet"`, columns and folders such as `day=2026-05-06` fill the fields of their names, or a `dict`.
+
     With `format="csv"`, columns fill the fields of their names, in any order and case. The `separator` and the `header_line` are
     recognized unless you set them. `columns` names the columns of files without a header. `decimal_mark` and `date_order` say how to
     read `1,250` and `03/04/2026`, and `date_format` has patterns of `strftime`. The texts in `missing_values` count as empty cells, as do
@@ -85,7 +87,7 @@ class FileSource(Source):
         skip_malformed: bool = False,
         settings: Settings | None = None,
         encoding: str | None = None,
-        format: Literal["csv"] | None = None,
+        format: Literal["csv", "parquet"] | None = None,
         separator: str | None = None,
         header_line: int | None = None,
         columns: Sequence[str] | None = None,
@@ -130,8 +132,8 @@ class FileSource(Source):
         if type(header) is not bool:
             raise TypeError(f"header must be True or False, but it is {header!r}. The number of its line is header_line")
         if format and fixed_length:
-            raise ValueError("fixed_length does not apply to format='csv'")
-        if format is None and (given := [name for name, value in of_csv.items() if value is not None]):
+            raise ValueError(f"fixed_length does not apply to format={format!r}")
+        if format != "csv" and (given := [name for name, value in of_csv.items() if value is not None]):
             raise ValueError(f"{given[0]} is a setting of CSV. Pass format='csv' too")
         self._arguments = {
             "kind": "files",
@@ -140,7 +142,7 @@ class FileSource(Source):
             "skip_malformed": skip_malformed,
             "settings": as_texts(settings),
             "encoding": encoding,
-            "format": one_of("format", format, "csv", None),
+            "format": one_of("format", format, "csv", "parquet", None),
             **of_csv,
             "filter": None if filter is None else lambda path: bool(filter(path)),
             "future_files": future_files,

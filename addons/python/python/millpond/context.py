@@ -18,6 +18,7 @@ from millpond import (
     _objects,
     _omitted,
     _opening,
+    _parquet,
     _parse,
     _process,
     _rows,
@@ -40,7 +41,7 @@ from millpond.own_sources import OwnSource
 from millpond.postgres import Change, PostgresSource
 from millpond.running import Running
 from millpond.streams import DStream
-from millpond.tables import Table, stamped
+from millpond.tables import Table, Tables, stamped
 from millpond.views import View
 
 _ONE_SOURCE = "a Channel can feed only one source at a time. Read its stream twice, or make a second Channel"
@@ -194,7 +195,7 @@ class StreamingContext:
         node = self._plan.add(Node("source", {"name": name, "source": source._arguments, "format": format}))
         node.key_type = "str" if isinstance(source, CoPartitioned) else None
         stream: DStream[Any] = DStream(self._plan, node)
-        if format not in ("typed", "changes", "json", "csv") and not has_objects:
+        if format not in ("typed", "changes", "json", "csv", "parquet") and not has_objects:
             node.row_type = _row_type(source, record_type)
             return stream
         if has_objects:
@@ -208,6 +209,8 @@ class StreamingContext:
                 return postgres.Parser(source._arguments, record_type, flags)
             if format == "json":
                 return _parse.Parser(record_type, flags=flags)
+            if format == "parquet":
+                return _parquet.Parser(dict if record_type is str else record_type, flags)
             return (_rows.Parser if format == "csv" else _objects.Parser)(record_type, flags)
 
         parser = _opening.SourceParser(make, format)
@@ -256,6 +259,12 @@ class StreamingContext:
             rows._node.arguments["stamped"] = True
         rows._node.row_type = RowType(row_type, arguments["key_type"])
         return rows
+
+    def tables(self, name: str, source: PostgresSource) -> Tables:
+        """Reads all tables of a source, and keeps their rows as the state `NAME.tables`, so that you can mirror them."""
+        if not isinstance(source, PostgresSource):
+            raise TypeError(f"tables needs a name and a PostgresSource, but it got {source!r}")
+        return Tables(self._plan.add(Node("tables", {"name": name, "source": source._arguments, "mirrors": []})))
 
     @overload
     def sql[T](self, name: str, query: str, row_type: type[T], **inputs: Stream) -> View[T]: ...

@@ -12,11 +12,11 @@ its names in a column of text. A decimal is rounded to the scale of its column.
 
 import os
 from collections.abc import Mapping, Sequence
-from typing import Any, TypedDict, Unpack
+from typing import Any, Literal, TypedDict, Unpack
 
 from millpond._columns import SinkColumns
 from millpond._types import Duration, milliseconds
-from millpond.connectors import Path, Settings, Sink, as_list, as_texts, positive
+from millpond.connectors import Path, Settings, Sink, as_list, as_texts, one_of, positive
 
 RowType = type | Mapping[str, object]
 
@@ -26,11 +26,16 @@ def _url(path: Path) -> str:
     return text if ":/" in (text := os.fspath(path)) else f"file://{text}"
 
 
-def _of_columns(row_type: RowType, column_types: Mapping[str, str] | None) -> dict[str, Any]:
+def _of_columns(row_type: RowType | None, column_types: Mapping[str, str] | None) -> dict[str, Any]:
+    if row_type is None:
+        if column_types:
+            raise TypeError("column_types needs a row_type")
+        return {"format": "columns", "fields": None}
     columns = SinkColumns(row_type, column_types or {})
+    timestamps = [name for name, kind, *_ in columns.converted if kind == "timestamp" and name not in (column_types or ())]
     check = columns.with_decimals if columns.decimals or columns.numbered else None
     found = {"fields": columns.fields, "column_types": columns.converted, "enums": columns.enums}
-    return {"format": "columns", "check": check, **found}
+    return {"format": "columns", "check": check, "timestamps": [name for name in timestamps if "." not in name], **found}
 
 
 class ParquetSink(Sink):
@@ -64,7 +69,8 @@ class TableOptions(TypedDict, total=False):
     `partition_by` and `properties` are those of a new table. Rows are committed to the table after `commit_interval` (a minute) or at
     `commit_limit_bytes` (128 MiB). `settings` are those of the object store. `help(millpond.lake)` explains `column_types`.
 
-    With `upsert`, a row replaces the one that has the same values in these columns. Each commit then rewrites the files with its keys.
+    With `upsert`, a row replaces the one that has the same values in these columns. Each commit then rewrites the files with its keys,
+    or marks their rows in a Delta table with the property `delta.enableDeletionVectors`.
     """
 
     upsert: str | Sequence[str] | None
@@ -76,7 +82,7 @@ class TableOptions(TypedDict, total=False):
     settings: Settings | None
 
 
-def _of_table(row_type: RowType, given: TableOptions) -> dict[str, Any]:
+def _of_table(row_type: RowType | None, given: TableOptions) -> dict[str, Any]:
     if unknown := given.keys() - TableOptions.__annotations__.keys():
         raise TypeError(f"the sink got an unexpected keyword argument {min(unknown)!r}")
     return _of_columns(row_type, given.get("column_types")) | {
@@ -92,11 +98,12 @@ def _of_table(row_type: RowType, given: TableOptions) -> dict[str, Any]:
 class DeltaSink(Sink):
     """Appends to a Delta table in a directory or at a URL. The start creates the table, or adds the columns that it lacks.
 
-    Small files are joined when there are `compaction_files` of them. `TableOptions` has further options.
+    Small files are joined when there are `compaction_files` of them. `TableOptions` has further options. For `Tables.mirror`, pass
+    the folder of all tables, and no `row_type`.
     """
 
     def __init__(
-        self, path: Path, row_type: RowType, *, compaction_files: int | None = None, **options: Unpack[TableOptions]
+        self, path: Path, row_type: RowType | None = None, *, compaction_files: int | None = None, **options: Unpack[TableOptions]
     ) -> None:
         self._arguments = _of_table(row_type, options) | {
             "kind": "delta",
@@ -109,19 +116,21 @@ class IcebergSink(Sink):
     """Appends to a `table` such as `shop.orders` in the REST catalog at a URL. It creates the table, or adds the columns that it lacks.
 
     `oauth` is the URL for tokens, a client id, its secret and a scope. `partition_by` also takes transforms, such as `day(at)` or
-    `bucket(16, id)`. `TableOptions` has further options.
+    `bucket(16, id)`. `aws_signing_name` signs the requests to a catalog of AWS. `TableOptions` has further options. For
+    `Tables.mirror`, pass a namespace, and no `row_type`.
     """
 
     def __init__(
         self,
         catalog: str,
         table: str,
-        row_type: RowType,
+        row_type: RowType | None = None,
         *,
         warehouse: str | None = None,
         root_certificate: Path | None = None,
         headers: Mapping[str, str] | None = None,
         oauth: tuple[str, str, str, str] | None = None,
+        aws_signing_name: Literal["glue", "s3tables"] | None = None,
         **options: Unpack[TableOptions],
     ) -> None:
         self._arguments = _of_table(row_type, options) | {
@@ -132,4 +141,5 @@ class IcebergSink(Sink):
             "root_certificate": root_certificate and os.fspath(root_certificate),
             "headers": as_texts(headers),
             "oauth": oauth,
+            "aws_signing_name": one_of("aws_signing_name", aws_signing_name, "glue", "s3tables", None),
         }

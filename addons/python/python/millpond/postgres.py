@@ -41,46 +41,51 @@ class Change[R]:
 
 
 class PostgresSource(Source):
-    """The rows of one table or of a list of `tables`, and then each `Change`, exactly once and in commit order.
+    """The rows of one table, a list of `tables` or a `schema`, and then each `Change`, exactly once and in commit order.
 
     The type in `source()` is that of the rows: a class whose fields are named after columns, or `dict`. For several tables, pass a dict
-    with the type of each. A field of type `str` takes the text of any column.
+    with the type of each. A field of type `str` takes the text of any column. A `schema` has all its tables but `skip_tables`, also
+    later ones. `StreamingContext.tables` mirrors them.
 
     The server needs `wal_level = logical`, and keeps its log for the `slot` while the application is down. `skip_columns` are never
     stored; with a list of tables, write `TABLE.COLUMN`. If changes are gone, `on_data_loss="skip"` copies the tables again, and with
-    `follow_rewrites` so does an `ALTER TABLE` that changes rows without logging them. A transaction above `transaction_limit_bytes` is
-    divided among batches, and the copy reads `copy_range_rows` at a time. `Intake` has further options.
+    `follow_rewrites` so does an `ALTER TABLE` that changes rows without logging them. The copy reads `copy_range_rows` at a time.
+    `Intake` has further options.
     """
 
     def __init__(
         self,
         connection: str,
-        tables: str | Sequence[str],
+        tables: str | Sequence[str] | None = None,
         *,
+        schema: str | None = None,
+        skip_tables: Sequence[str] | None = None,
         slot: str | None = None,
         publication: str | None = None,
         skip_columns: Sequence[str] | None = None,
         on_data_loss: Literal["stop", "skip"] = "stop",
         follow_rewrites: bool = True,
         copy_range_rows: int | None = None,
-        transaction_limit_bytes: int | None = None,
         statement_timeout: Duration | None = None,
         root_certificate: Path | None = None,
         **intake: Unpack[Intake],
     ) -> None:
+        if (tables is None) == (schema is None):
+            raise TypeError("PostgresSource needs either tables or schema=")
         self._arguments = of_intake(intake) | {
             "kind": "postgres",
             "format": "changes",
             "connection": connection,
             "table": tables if isinstance(tables, str) else None,
-            "tables": as_list(tables),
+            "tables": as_list(tables) or [],
+            "schema": schema,
+            "skip_tables": as_list(skip_tables),
             "slot": slot,
             "publication": publication,
             "skip_columns": as_list(skip_columns),
             "on_data_loss": one_of("on_data_loss", on_data_loss, "stop", "skip"),
             "follow_rewrites": follow_rewrites,
             "copy_range_rows": positive("copy_range_rows", copy_range_rows),
-            "transaction_limit_bytes": positive("transaction_limit_bytes", transaction_limit_bytes),
             "statement_timeout": milliseconds(statement_timeout, "statement_timeout"),
             "root_certificate": root_certificate and os.fspath(root_certificate),
         }
@@ -91,25 +96,26 @@ class Parser:
 
     def __init__(self, source: dict[str, Any], annotation: Any, flags: Flags) -> None:
         tables = source["tables"]
-        types = (
-            annotation if isinstance(annotation, Mapping) else dict.fromkeys(tables, dict if annotation is str else annotation)
-        )
-        if set(types) != set(tables):
+        default = dict if annotation is str or isinstance(annotation, Mapping) else annotation
+        types = annotation if isinstance(annotation, Mapping) else dict.fromkeys(tables, default)
+        if tables and set(types) != set(tables):
             raise ValueError(f"the source reads the tables {tables}, but it has types for {list(types)}")
         self._described = ", ".join(describe(types[table]) for table in sorted(types))
         self._types = types
         self._rows = {table: Rows(one, flags) for table, one in types.items()}
-        self.warnings = [warning for rows in self._rows.values() for warning in rows.warnings]
+        self._others = Rows(dict if tables else default, flags)
+        self.warnings = [warning for rows in (*self._rows.values(), self._others) for warning in rows.warnings]
 
     def arguments(self) -> dict[str, Any]:
-        return {"row_types": self._described, "table_types": self._types}
+        fields = [(table, rows.fields()) for table, rows in self._rows.items()]
+        return {"row_types": self._described, "table_types": self._types, "table_fields": fields}
 
     def parse(self, record: Any) -> Change[Any]:
         if isinstance(record, Change):  # A test has fed it.
             return record
         kind, key, cells, omitted, table, *details = record
         # The log can have changes of a table that the program no longer lists.
-        rows = self._rows.get(table) or Rows(dict)
+        rows = self._rows.get(table, self._others)
         if omitted := tuple(filter(rows.takes, omitted)):
             kind, details = _PARTIAL[kind], [*details, rows.columns(cells), omitted]
         return Change(kind, rows.key(key), rows.row(cells) if kind in _PARTIAL else None, table, *details)

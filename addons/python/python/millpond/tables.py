@@ -51,12 +51,14 @@ class Table[K, R](Stream):
             lambda rows: [(row, weight) for row, weight in zip(rows, (-1, 1), strict=True) if row is not None]
         )
 
-    def mirror(self, name: str, sink: Sink) -> None:
+    def mirror(self, name: str, sink: Sink, *, shared: bool = False) -> None:
         """Keeps a copy of the table in Postgres, a compacted topic, or a Delta or Iceberg table. A new mirror gets the existing rows.
 
-        The key fills the columns of `upsert`, or of the primary key in Postgres, unless the row has fields for them.
+        The key fills the columns of `upsert`, or of the primary key in Postgres, unless the row has fields for them. The first start
+        refuses a table with rows and a topic that is not compacted, unless the target is `shared`.
         """
-        _mirror.add(self._stream_of(self._plan.add(Node("mirrored", {"sink": name}, self._node, key_type="any"))), name, sink)
+        changes = self._plan.add(Node("mirrored", {"sink": name}, self._node, key_type="any"))
+        _mirror.add(self._stream_of(changes), name, sink, shared)
 
     def filter(self, name: str, function: Callable[[K, R], object]) -> Table[K, R]:
         """Returns a table of the rows for which `function(key, row)` is true. If you change the function, change `name` too."""
@@ -206,6 +208,26 @@ class Table[K, R](Stream):
         return self
 
 
+class Tables:
+    """The rows of all tables of a `PostgresSource`. `StreamingContext.tables` returns it."""
+
+    def __init__(self, node: Node) -> None:
+        self._node = node
+
+    def mirror(self, name: str, sink: Sink, *, shared: bool = False) -> None:
+        """Keeps a copy of each table: in a schema of Postgres, in a folder of Delta tables, or in a namespace of Iceberg.
+
+        Missing tables and columns are created with the types of the source. The first start refuses a table with rows, unless the target
+        is `shared`.
+        """
+        arguments = getattr(sink, "_arguments", {})
+        if arguments.get("kind") not in ("postgres", "delta", "iceberg"):
+            raise TypeError(f"mirror needs a name and a PostgresSink, DeltaSink or IcebergSink, but it got {sink!r}")
+        if arguments.get("fields"):
+            raise TypeError(f"mirror `{name}` takes the columns of each table from its source. Remove the row_type of its sink")
+        self._node.arguments["mirrors"].append(arguments | {"name": name, "shared": shared})
+
+
 class Lookup[K, R]:
     """Names a table in `EntityCall.row`: see `Table.lookup`."""
 
@@ -225,7 +247,7 @@ def of_changes(changes: DStream[Any], name: str, table: str | None) -> Table[Any
     while first.input is not None:
         first = first.input
     known = first.arguments.get("source", {}).get("tables", [])
-    table = name if table is None and len(known) > 1 else table
+    table = name if table is None and (len(known) > 1 or first.arguments.get("source", {}).get("schema")) else table
     if known and table not in (None, *known):
         raise ValueError(f"the source has no table {table!r}. Pass one of {known} as table=")
     if changes._node.origin() is first and len(known) == 1:
