@@ -17,7 +17,7 @@ pub(crate) const POSTGRES: Scenario = Scenario {
     covers: &["PostgresReceiver", "PostgresSink"],
     program: &program,
     write: &write,
-    resume: &resume,
+    resume: &|fixture| drop(resumed(fixture)),
 };
 
 #[test]
@@ -60,13 +60,14 @@ fn write(fixture: &Fixture) {
 
 /// The slot has the old changes in the first segment, and gets the new ones in the third. Only the stored position keeps
 /// the old ones from coming again.
-fn resume(fixture: &Fixture) {
+pub(crate) fn resumed(fixture: &Fixture) -> Database {
     let database = Database::restore(fixture);
     database.query("SELECT pg_create_logical_replication_slot('millpond_postgres_input', 'pgoutput')");
     insert(&database, 0..48);
     next_segment(&database);
     next_segment(&database);
     run(fixture, &database, pipeline::resume);
+    database
 }
 
 fn run(fixture: &Fixture, database: &Database, step: Step) {
