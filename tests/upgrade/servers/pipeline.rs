@@ -82,7 +82,9 @@ pub(crate) fn resume(pipeline: &Pipeline<'_>) {
         Ending::Stopped => assert_eq!((before, to_replay), (expected(48), 0), "{name}"),
         Ending::Killed => {
             assert!(before.starts_with(&expected(32)) && before.len() < 48, "{name}: {before:?}");
-            assert!(16 + to_replay > before.len() as u64, "{name} replays only {to_replay} records");
+            // A release replays all since its checkpoint, and a later build only what has not committed.
+            let committed = before.len() as u64;
+            assert!(16 + to_replay > committed || committed + to_replay == 48, "{name} replays {to_replay} records");
         }
     }
     pipeline.finish(|_| ());
