@@ -133,7 +133,11 @@ impl Database {
 
     /// Creates all tables, so that the empty ones exist too, and a start refuses what cannot be mirrored.
     fn create_all(&self) -> Result<()> {
-        let tables = self.origin.describe(None)?;
+        let mut tables = self.origin.describe(None)?;
+        for table in &mut tables {
+            // A virtual column stores nothing.
+            table.columns.retain(|column| column.generated.as_ref().is_none_or(|how| !how.ends_with("VIRTUAL")));
+        }
         for (at, table) in tables.iter().enumerate().filter(|(_, table)| !table.key.is_empty()) {
             if tables[..at].iter().any(|other| other.name == table.name) {
                 let what =
