@@ -7,13 +7,24 @@ use super::end_offsets::TableSurveys;
 use crate::graph::source::AnySource;
 use crate::operators::tables::loads::{TableJoins, Waiting};
 use crate::protocol::settings::Settings;
-use millpond_connector::log::Budget;
+use crate::runtime::state::pieces::Pieces;
+use millpond_connector::log::{BatchPlan, Budget};
 
 /// A task counts as down if its rows are not confirmed for this time and [`SILENT_BATCHES`] batch intervals.
 const SILENT_MS: u64 = 10_000;
 const SILENT_BATCHES: u64 = 5;
 /// Interval between warnings while a source waits.
 const WARN_MS: u64 = 30_000;
+
+impl super::Inputs {
+    /// Returns how the batch of a plan is divided, if it is. One that has records for a join with its rows is not.
+    pub(crate) fn pieces(&self, plan: &BatchPlan) -> Option<Pieces> {
+        let number = |name: &str| self.sources.iter().position(|source| **source.name() == *name);
+        self.division.pieces(plan, |source, other| {
+            number(other).is_some_and(|other| other != source && self.holds.depend_on(&[source].into(), other))
+        })
+    }
+}
 
 /// The tables that sources wait for.
 pub(crate) struct Holds {

@@ -28,7 +28,7 @@ use crate::protocol::missed::{Extent, Missed};
 use crate::protocol::pacing::capacity::Capacity;
 use crate::protocol::pacing::ramp::{PROVEN_RECORDS, Ramp};
 use crate::protocol::settings::Settings;
-use crate::runtime::state::pieces::{Division, Pieces};
+use crate::runtime::state::pieces::Division;
 use crate::storage::plans::Plans;
 use millpond_connector::clock::Clock;
 use millpond_connector::error::{Error, ErrorKind, Result};
@@ -349,14 +349,6 @@ impl Inputs {
             source.plan.blocks.iter().for_each(|block| self.unplanned.remove(*block));
             *positions = Some(source.plan.positions.clone());
         }
-    }
-
-    /// Returns how the batch of a plan is divided, if it is.
-    pub(crate) fn pieces(&self, plan: &BatchPlan) -> Option<Pieces> {
-        let number = |name: &str| self.sources.iter().position(|source| **source.name() == *name);
-        self.division.pieces(plan, |source, other| {
-            number(other).is_some_and(|other| other != source && self.holds.depend_on(&[source].into(), other))
-        })
     }
 
     /// Returns the inputs of a planned batch, and inputs without records.
