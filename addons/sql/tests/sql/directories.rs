@@ -6,6 +6,7 @@ use std::path::Path;
 use millpond::prelude::*;
 use millpond::source::channel;
 use millpond_chaos::query_files;
+use millpond_columns::vectors;
 use millpond_sql::Tables;
 use serde_json::{Value, json};
 
@@ -86,9 +87,16 @@ fn a_delta_table_has_the_files_of_its_log() {
     write_parquet(&log(0, "checkpoint.parquet"), &format!("from '{}'", first.display()));
     assert_eq!(all(""), orders(&[("10", 2), ("9", 3)]));
 
+    let (path, content, descriptors) = vectors::write("", 7, [vectors::Deleted::from_iter([1_u64])].iter());
+    fs::write(table.path().join(path), content).unwrap();
+    write_parquet(&table.path().join("card=9/a 4.parquet"), "from (values (4), (5)) t(cents)");
+    uncommitted["add"]["deletionVector"] = descriptors[0].clone();
+    commit(2, &[uncommitted.clone(), json!({"remove": {"path": "card=9/a%203.parquet"}})]);
+    assert_eq!(all(""), orders(&[("10", 2), ("9", 4)]));
+
     uncommitted["add"]["deletionVector"] = json!({"pathOrInlineDv": "x"});
     for (action, feature) in [
-        (uncommitted, "deletion vectors"),
+        (uncommitted, "is damaged"),
         (json!({"protocol": {"readerFeatures": ["v2Checkpoint"]}}), "v2Checkpoint"),
         (json!({"metaData": {"configuration": {"delta.columnMapping.mode": "name"}}}), "column mapping"),
     ] {
