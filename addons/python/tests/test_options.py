@@ -51,6 +51,7 @@ EXCEPTIONS = {
     "the type in source() chooses the decoder": "utf8 json raw PostgresSource.changes PostgresSource.all_changes",
     "a decoder of your own is a map after a source of bytes": "decode with_decoder",
     "stored values describe themselves, so no former type is needed to read them": "convert_from ChannelSource.skip_malformed",
+    "it is an argument of mirror()": "KafkaSink.shared PostgresSink.shared TableSink.shared",
     "it returns a data set, which Python lacks": "KafkaSource.ranges",
     "it is for crates that build a connector on this type": "ReceiverSource.identity",
     "a Queue always replays; repartition and transform do the rest": "QueueSource.replayable QueueSource.partitions QueueSource.default",
@@ -112,6 +113,8 @@ def test_the_native_module_sets_each_option_that_python_takes():
 def test_messages_name_options_as_python_spells_them():
     classes = [cls for cls in vars(mp).values() if inspect.isclass(cls) and issubclass(cls, mp.Source | mp.Sink | mp.Cluster)]
     options = set().union(*map(keywords, classes)) & set().union(*rust_options().values())
+    # Messages mean the method of state, which Python has too, and not the schema of a PostgresSource.
+    options.remove("schema")
     call, found = re.compile(rf"(?<![\w.])\.?({'|'.join(options)})\(|(DataLoss|ColumnType|FieldType|Source|Sink)::"), []
     for text in rust_files(*(ROOT / crate / "src" for crate in [*CRATES, "crates/engine"])):
         for literal in re.findall(r'(?s)"((?:[^"\\]|\\.)*)"', re.sub(r"(?s)'\\?\"'|#\[diagnostic.*?\)\]", "", text)):

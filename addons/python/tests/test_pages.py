@@ -17,6 +17,7 @@ PAGES = [
     "docs/connectors/kafka-hosted.md",
     "docs/connectors/kafka-records.md",
     "docs/connectors/kafka.md",
+    "docs/connectors/mirrors.md",
     "docs/connectors/object-stores.md",
     "docs/connectors/postgres-changes.md",
     "docs/connectors/postgres.md",

@@ -18,7 +18,7 @@ if TYPE_CHECKING:
 
 def add(changes: DStream[tuple[Any, tuple[Any, bool]]], name: str, sink: Sink, shared: bool) -> None:
     """Each change has a row, and whether that was removed."""
-    arguments = getattr(sink, "_arguments", {}) | {"shared": shared}
+    arguments: dict[str, Any] = getattr(sink, "_arguments", {}) | {"shared": shared}
     if arguments.get("kind") == "kafka":
         sink = copy.copy(sink)
         sink._arguments = arguments | {"is_copy": True}

@@ -78,6 +78,11 @@ class Pond:
             if not self._nodes:
                 default_ms = _AFTER_ALL_EVENTS_MS if any(node.has_event_time for node in app._plan.nodes) else 0
                 self._rig = _millpond.Rig(default_ms if self._start_ms is None else self._start_ms)
+            for node in app._plan.nodes:
+                if node.operator == "tables":
+                    # Its mirrors need the columns of a real database, and call no function of the program.
+                    node.operator, node.has_state = "source", True
+                    node.arguments |= {"source": {"kind": "socket", "address": "localhost:1"}, "format": "datum"}
             self._nodes = {(node.operator, node.arguments.get("name", "")): node.arguments for node in app._plan.nodes}
             for node in app._plan.nodes:
                 if node.operator == "answer":
