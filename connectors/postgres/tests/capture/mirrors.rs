@@ -156,6 +156,7 @@ fn an_added_field_gets_its_values() {
         shop.server.query(&shop.database, "SELECT count(*) FROM copy.orders").is_ok_and(|rows| rows == "2\n")
     });
     shop.stop(running);
+    shop.sql("ALTER TABLE copy.orders ADD note text");
     let source = shop.source().changes::<Order>();
     let grown = |Before { id, version }| Order { id, version, note: None };
     let running =
