@@ -87,6 +87,9 @@ struct Postgres;
 #[doc = include_str!("../docs/connectors/postgres-changes.md")]
 struct PostgresChanges;
 
+#[doc = include_str!("../docs/connectors/mirrors.md")]
+struct Mirrors;
+
 #[doc = include_str!("../docs/connectors/object-stores.md")]
 struct Objects;
 
