@@ -41,7 +41,7 @@ _KINDS = {one: (cls, one == pair[1]) for cls, ids in _IDS.items() for pair in id
 _BITS = range(1560, 1564)
 _MONEY = 790, 791
 _JSONB = 3802
-_DOCUMENTS = {114, 199, _JSONB, 3807}
+_DOCUMENTS = {one for one, (cls, _) in _KINDS.items() if cls is _Document}
 _INEXACT = re.compile(r'^["n]|\d\.\d')
 
 
