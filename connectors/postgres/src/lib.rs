@@ -37,6 +37,5 @@ pub use source::{interval::seconds_and_nanos, text::elements_of};
 /// What add-ons and language bindings need, and programs do not. It may change in any release.
 pub mod extend {
     pub use crate::source::PostgresSourceTypes;
-    pub use crate::source::fields::fields_of;
     pub use crate::source::texts::{TextKey, patch_texts, text_edit};
 }

@@ -4,7 +4,8 @@ use std::sync::Arc;
 
 use millpond_connector::sink::{MirrorAll, RowChange};
 use millpond_connector::source::{Origin, TextRow};
-use millpond_postgres::extend::{TextKey, fields_of, patch_texts, text_edit};
+use millpond_connector::walk::Asked;
+use millpond_postgres::extend::{TextKey, patch_texts, text_edit};
 use millpond_postgres::{AnyChange, Change};
 use serde::de::DeserializeOwned;
 
@@ -77,7 +78,7 @@ impl std::fmt::Debug for Tables<'_> {
 
 impl<'g> PostgresTables<'g> for DStream<'g, AnyChange> {
     fn of_table<R: DeserializeOwned + Send + 'static>(&self, name: &str, table: &str) -> DStream<'g, Change<R>> {
-        self.origin().iter().for_each(|origin| origin.expect_fields(Some(table), fields_of::<R>()));
+        self.origin().iter().for_each(|origin| origin.expect_fields(Some(table), Asked::by::<R>().fields));
         let wanted = table.to_owned();
         self.clone().try_map_within(name, move |change| change.of(&wanted)).flat_map(|change| change).named(name, table)
     }

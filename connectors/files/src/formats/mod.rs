@@ -25,12 +25,12 @@ pub use self::csv::{Cell, Column, Csv, DateOrder, DecimalMark, DecodeRow, Quotes
 pub(crate) use self::csv::{Layout, Typed};
 pub(crate) use self::cursor::Cursor;
 pub use self::encoding::Encoding;
-pub(crate) use self::json::JsonShape;
 pub(crate) use self::piece::{DecodePiece, Piece, Rows};
 
 use std::sync::Arc;
 
 use millpond_connector::Legacy;
+use millpond_connector::walk::{Asked, Outline};
 use serde::de::DeserializeOwned;
 
 /// How a file is split into records. A record of more than `limit_bytes` is malformed.
@@ -41,7 +41,7 @@ pub(crate) enum Framing {
     /// Binary records of this length in bytes.
     FixedLength(usize),
     /// JSON values: one per line, indented, or the elements of an array.
-    Json { limit_bytes: usize, shape: JsonShape },
+    Json { limit_bytes: usize, shape: Outline },
     /// The rows below a header.
     Csv { limit_bytes: usize, layout: Arc<Layout> },
 }
@@ -100,11 +100,11 @@ impl Format {
 
     /// Splits text into JSON values of a type.
     pub(crate) fn expect_json<T: DeserializeOwned>(&mut self) {
-        self.expect_json_of(JsonShape::of::<T>());
+        self.expect_json_of(Asked::by::<T>().outline);
     }
 
     /// Does nothing to records of fixed length.
-    fn expect_json_of(&mut self, shape: JsonShape) {
+    fn expect_json_of(&mut self, shape: Outline) {
         if !matches!(self.framing, Framing::FixedLength(_)) {
             self.framing = Framing::Json { limit_bytes: self.limit_bytes(), shape };
         }

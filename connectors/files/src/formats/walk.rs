@@ -5,12 +5,13 @@ use std::sync::Arc;
 use memchr::{memchr, memchr_iter, memchr2_iter, memchr3, memrchr};
 use millpond_connector::Legacy;
 use millpond_connector::error::Result;
+use millpond_connector::walk::Outline;
 
 use super::csv::{Layout, Table, Top};
 use super::cursor::{Cursor, Stage};
 use super::encoding::{HEAD_BYTES, Units};
 use super::ends::{Search, is_blank, line_end_length};
-use super::json::{self, JsonShape};
+use super::json;
 use super::{Format, Framing};
 
 /// Maximum number of bytes shown of a record that is too long.
@@ -203,7 +204,7 @@ impl<'a> Walk<'a> {
         self.cursor.stage == Stage::Records
     }
 
-    fn value(&mut self, shape: JsonShape) -> Option<Record<'a>> {
+    fn value(&mut self, shape: Outline) -> Option<Record<'a>> {
         loop {
             self.reach_record()?;
             let (window, is_all) = (self.window(), self.is_complete || self.text.len() > self.limit);
@@ -211,7 +212,7 @@ impl<'a> Walk<'a> {
                 (_, b' ' | b'\t' | b'\r' | b'\n') | (Stage::InArray, b',') => {}
                 (Stage::InArray, b']') => self.cursor.stage = Stage::Top,
                 (Stage::InArray, _) => return self.take(Search::VALUE),
-                (Stage::Top, b'[') if shape.is_array(window, is_all)? => self.cursor.stage = Stage::InArray,
+                (Stage::Top, b'[') if json::is_array(shape, window, is_all)? => self.cursor.stage = Stage::InArray,
                 _ => {
                     let record = match Search::Line.end(window, None) {
                         Some(end) if json::continues(window, end, is_all)? => self.take(Search::VALUE)?,

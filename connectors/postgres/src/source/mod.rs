@@ -14,7 +14,6 @@ mod capture;
 pub(crate) mod catalog;
 mod change;
 mod copy;
-pub(crate) mod fields;
 mod group;
 pub(crate) mod interval;
 mod login;
@@ -39,6 +38,7 @@ use std::time::Duration;
 
 use millpond_connector::source::{DataLoss, Origin, OwnedRecord, RecordRef, Use};
 use millpond_connector::source::{Receiver, ReceiverHandle, ReceiverSource};
+use millpond_connector::walk::Asked;
 use millpond_connector::{BoxError, Error, ErrorKind, Result, guard};
 use serde::de::DeserializeOwned;
 
@@ -236,7 +236,7 @@ impl PostgresSource {
     /// Decodes rows as `R`: a struct whose fields are named after columns, or a map. A row that does not fit is a malformed
     /// record.
     pub fn changes<R: DeserializeOwned + Send + 'static>(self) -> ReceiverSource<PostgresReceiver, Change<R>> {
-        self.decoded(Some(fields::fields_of::<R>()), change::decode)
+        self.decoded(Some(Asked::by::<R>().fields), change::decode)
     }
 
     /// Returns the changes of all tables in commit order. Their rows are decoded later, by `of_table` or [`AnyChange::of`].

@@ -3,6 +3,7 @@
 //! serde has thirty kinds of calls, and hides what only the names of types tell. [`walk`] reduces them to those of [`Visit`], and
 //! says what is known about each value. It shows one level, so a visitor decides for each part whether to go on into it.
 
+mod asked;
 mod heap;
 mod mismatch;
 pub mod names;
@@ -11,6 +12,7 @@ mod serializer;
 
 use serde::Serialize;
 
+pub use asked::{Asked, Outline};
 pub use heap::{heap_estimate, is_larger};
 pub use mismatch::{Mismatch, Outcome};
 pub use scalar::Scalar;

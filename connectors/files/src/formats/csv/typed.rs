@@ -7,13 +7,13 @@ use std::marker::PhantomData;
 use millpond_connector::json::{Documents, Failure};
 use millpond_connector::source::RecordRef;
 use millpond_connector::texts::fits_fixed_point;
+use millpond_connector::walk::Asked;
 use serde::de::value::{MapAccessDeserializer, StrDeserializer};
 use serde::de::{self, DeserializeOwned, DeserializeSeed, Deserializer, Error as _, Expected, Unexpected, Visitor};
 use serde::forward_to_deserialize_any;
 
 use super::cell::{Cell, Wanted};
 use super::table::{DecodeRow, Row};
-use crate::formats::json::Probe;
 
 type Result<T, E = Error> = std::result::Result<T, E>;
 
@@ -23,16 +23,16 @@ impl<T: DeserializeOwned + Send + 'static> DecodeRow for Typed<T> {
     type Item = T;
 
     fn fields(&self) -> Vec<String> {
-        Probe::of::<T>().fields.iter().map(|field| (*field).to_owned()).collect()
+        Asked::by::<T>().fields.unwrap_or_default()
     }
 
     fn owners(&self) -> Vec<u64> {
-        let owner = |(at, name): (usize, &&str)| {
+        let owner = |(at, name): (usize, &String)| {
             let mut key = OnlyKey(name, at as u64);
             let _ = millpond_connector::guard::caught(|| T::deserialize(MapAccessDeserializer::new(&mut key)).is_ok());
             key.1
         };
-        Probe::of::<T>().fields.iter().enumerate().map(owner).collect()
+        self.fields().iter().enumerate().map(owner).collect()
     }
 
     #[inline]

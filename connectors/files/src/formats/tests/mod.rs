@@ -40,14 +40,14 @@ fn lines(encoding: &str, file: &[u8]) -> Outcome<String> {
     read(&Format { encoding: encoding.parse().unwrap(), ..Format::lines() }, &Utf8, file)
 }
 
-fn json_format(shape: JsonShape) -> Format {
+fn json_format(shape: Outline) -> Format {
     let mut format = Format::lines();
     format.expect_json_of(shape);
     format
 }
 
 fn values<T: DeserializeOwned + Send + 'static>(file: impl AsRef<[u8]>) -> Outcome<T> {
-    read(&json_format(JsonShape::of::<T>()), &Json::default(), file.as_ref())
+    read(&json_format(Asked::by::<T>().outline), &Json::default(), file.as_ref())
 }
 
 #[track_caller]
@@ -166,7 +166,7 @@ fn the_rest_of_a_record_that_was_taken_is_passed_over() {
         (Format::lines(), "jam,12", "50\nrye\n", true),
         (Format::lines(), "jam,12", "\r\nrye\n", false),
         (Format::lines(), "jam,12\r", "\nrye\n", false),
-        (json_format(JsonShape::Any), "{\n \"a\":", "\n 1\n}\nrye\n", true),
+        (json_format(Outline::Any), "{\n \"a\":", "\n 1\n}\nrye\n", true),
         (fixed, "ja", "mrye", true),
     ] {
         let mut cursor = Cursor::default();

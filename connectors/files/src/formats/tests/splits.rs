@@ -31,7 +31,7 @@ fn format_of(kind: usize) -> Format {
         5 => drop(format.expect_csv(Csv::new().header_line(2), Typed::<Value>(PhantomData))),
         6 => drop(format.expect_csv(Csv::new().columns(["a", "b"]), Typed::<Pair>(PhantomData))),
         11 => format.splits_at_lone_returns = true,
-        _ => format.expect_json_of([JsonShape::Object, JsonShape::Scalar, JsonShape::List, JsonShape::Any][kind - 7]),
+        _ => format.expect_json_of([Outline::Object, Outline::Scalar, Outline::List, Outline::Any][kind - 7]),
     }
     format
 }
