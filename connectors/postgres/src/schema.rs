@@ -64,15 +64,9 @@ impl Schema {
 
     /// Creates and checks all tables at the first start. Returns the error for the first one that has rows.
     pub(crate) fn prepare_all(&self, session: &Session) -> Result<Option<Error>> {
-        let (tables, mut names, mut rows) = (self.origin.describe(None)?, BTreeSet::new(), None);
+        let (tables, mut rows) = (self.origin.describe_mirrored()?, None);
         copies::create_schema(session, &self.options.table)?;
-        // The source says what is wrong with the others.
-        for source in tables.iter().filter(|source| !source.key.is_empty()) {
-            if !names.insert(&source.name) {
-                let what =
-                    format!("two tables of the source are named {}. Give each a source and a mirror", source.name);
-                return Err(Error::configuration(what));
-            }
+        for source in &tables {
             let table = self.prepare(session, source)?;
             rows = rows.or(copies::find_rows(session, &table)?);
         }

@@ -69,7 +69,7 @@ pub(crate) struct Shape {
 
 /// The columns, their declared types, the key, and the chosen types.
 #[derive(Deserialize)]
-#[cfg_attr(not(feature = "tables"), allow(dead_code, reason = "only tables read its last part"))]
+#[cfg_attr(not(feature = "tables"), allow(dead_code, reason = "only tables read the key"))]
 struct Description(String, ColumnTypes, #[serde(default)] Vec<String>, #[serde(default)] Choices);
 
 impl Description {

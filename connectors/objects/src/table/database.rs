@@ -74,7 +74,7 @@ impl Encoder {
 
     /// Asks the source. A column of the row that is gone there is kept as text, so that the next row need not ask again.
     fn describe(&self, label: &str, row: &TextRow) -> Result<Option<Arc<TableDefinition>>> {
-        let table = self.origin.describe(Some(label))?.pop().map(|mut table| {
+        let table = self.origin.describe(Some(label))?.pop().map(stored_part).transpose()?.map(|mut table| {
             let is_gone = |name: &&str| table.columns.iter().all(|column| column.name != *name);
             let gone = Vec::from_iter(row.columns().map(|(name, _)| name).filter(is_gone));
             table.columns.extend(gone.into_iter().map(millpond_connector::source::ColumnDefinition::text));
@@ -95,6 +95,19 @@ impl Encoder {
         }
         Ok(Some(values))
     }
+}
+
+/// Returns a table without its virtual columns. A lake cannot compute the other generated ones.
+fn stored_part(mut table: TableDefinition) -> Result<TableDefinition> {
+    table.columns.retain(|column| !column.is_virtual);
+    let Some(column) = table.columns.iter().find(|column| column.generated.is_some()) else { return Ok(table) };
+    Err(Error::configuration(format!(
+        "column `{}` of table {} would be missing: the source generates it, and only PostgreSQL 18 logs stored ones. Leave it out \
+         with {}",
+        column.name,
+        table.name,
+        option("skip_columns", "")
+    )))
 }
 
 pub(super) struct Database {
@@ -133,26 +146,8 @@ impl Database {
 
     /// Creates all tables, so that the empty ones exist too, and a start refuses what cannot be mirrored.
     fn create_all(&self) -> Result<()> {
-        let mut tables = self.origin.describe(None)?;
-        for table in &mut tables {
-            // A virtual column stores nothing.
-            table.columns.retain(|column| column.generated.as_ref().is_none_or(|how| !how.ends_with("VIRTUAL")));
-        }
-        for (at, table) in tables.iter().enumerate().filter(|(_, table)| !table.key.is_empty()) {
-            if tables[..at].iter().any(|other| other.name == table.name) {
-                let what =
-                    format!("two tables of the source are named {}. Give each a source and a mirror", table.name);
-                return Err(Error::configuration(what));
-            }
-            if let Some(column) = table.columns.iter().find(|column| column.generated.is_some()) {
-                return Err(Error::configuration(format!(
-                    "column `{}` of table {} would be missing: the source generates it, and only PostgreSQL 18 logs stored ones. \
-                     Leave it out with {}",
-                    column.name,
-                    table.name,
-                    option("skip_columns", "")
-                )));
-            }
+        for table in self.origin.describe_mirrored()? {
+            let table = stored_part(table)?;
             let columns =
                 Vec::from_iter(table.columns.iter().map(|column| (column.name.clone(), column.kind, column.is_list)));
             self.writer(&table.name, encoder(&columns, &table.key).shape(), 0, true)?;

@@ -153,6 +153,7 @@ fn column(row: &Row, has_stored: bool) -> ColumnDefinition {
         builtin_type: row.get::<_, String>("builtin_type") + if is_array { "[]" } else { "" },
         kind,
         is_list,
+        is_virtual: stored == Some("VIRTUAL"),
         generated: stored.map(|how| format!("GENERATED ALWAYS AS ({}) {how}", row.get::<_, &str>("expression"))),
     }
 }

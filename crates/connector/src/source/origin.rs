@@ -1,11 +1,12 @@
 //! [`Origin`]: what a source of changes can tell about its tables, so that a mirror can give its own the same columns.
 
+use std::collections::BTreeSet;
 use std::fmt;
 use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 
-use crate::error::Result;
+use crate::error::{Error, Result};
 
 /// The database behind a source of changes. [`Admin::origin`](super::Admin::origin) returns it.
 pub trait Origin: fmt::Debug + Send + Sync {
@@ -14,6 +15,20 @@ pub trait Origin: fmt::Debug + Send + Sync {
     /// # Errors
     /// The database cannot be reached.
     fn describe(&self, table: Option<&str>) -> Result<Vec<TableDefinition>>;
+
+    /// Returns the tables that a mirror of all creates. The source says what is wrong with those that have no key.
+    ///
+    /// # Errors
+    /// The database cannot be reached, or two tables have one name.
+    fn describe_mirrored(&self) -> Result<Vec<TableDefinition>> {
+        let (mut tables, mut names) = (self.describe(None)?, BTreeSet::new());
+        tables.retain(|table| !table.key.is_empty());
+        if let Some(TableDefinition { name, .. }) = tables.iter().find(|table| !names.insert(&table.name)) {
+            let what = format!("two tables of the source are named {name}. Give each a source and a mirror");
+            return Err(Error::configuration(what));
+        }
+        Ok(tables)
+    }
 
     /// Returns the [`name`](TableDefinition::name) of a table of the source, without asking the database.
     fn name_of(&self, table: &str) -> String;
@@ -76,13 +91,23 @@ pub struct ColumnDefinition {
     pub is_list: bool,
     /// Set if the database computes it, and rows come without it: the SQL that says how.
     pub generated: Option<String>,
+    /// Whether it is computed for each query, and stores nothing.
+    pub is_virtual: bool,
 }
 
 impl ColumnDefinition {
     /// Returns a column of text, which can stand for one that the database no longer has.
     pub fn text(name: &str) -> Self {
         let [name, sql_type, builtin_type] = [name, "text", "text"].map(String::from);
-        ColumnDefinition { name, sql_type, builtin_type, kind: ColumnKind::Text, is_list: false, generated: None }
+        ColumnDefinition {
+            name,
+            sql_type,
+            builtin_type,
+            kind: ColumnKind::Text,
+            is_list: false,
+            generated: None,
+            is_virtual: false,
+        }
     }
 }
 
