@@ -164,3 +164,19 @@ fn a_source_reads_the_files_of_another_program() {
     let sale = |id| Sale { id, price, at, tags: vec![Some("a".into()), None], year: 2025 + id as u16 % 2 };
     assert_eq!(found, Vec::from_iter((0..3000).map(sale)));
 }
+
+#[test]
+fn a_source_refuses_the_folder_of_a_table() {
+    for log in ["_delta_log/0.json", "metadata/v1.metadata.json", ".hoodie/hoodie.properties", "_spark_metadata/0"] {
+        let directory = TempDir::new().unwrap();
+        let (input, output) = (directory.path().join("in"), directory.path().join("out"));
+        std::fs::create_dir_all(input.join(log).parent().unwrap()).unwrap();
+        std::fs::write(input.join(log), "{}").unwrap();
+        let context = StreamingContext::builder("sales").directory(directory.path().join("pond")).open(|graph| {
+            graph.source("in", FileSource::directory(&input).parquet::<Order>()).sink("out", FileSink::json(&output));
+            Ok(())
+        });
+        let error = context.and_then(|context| context.start()?.await_termination_for(LIMIT)).unwrap_err();
+        assert!(error.to_string().contains(&format!("{log} is the log of a table")), "{error}");
+    }
+}

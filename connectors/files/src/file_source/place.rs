@@ -19,6 +19,9 @@ use millpond_wal::durable::input_failed;
 /// Returns whether to read the file at a path.
 pub(super) type Filter = Arc<dyn Fn(&Path) -> bool + Send + Sync>;
 
+/// The folders of Delta, Hudi and Spark's streaming. Iceberg is known by the names of its files.
+const TABLE_LOGS: [&str; 3] = ["_delta_log", ".hoodie", "_spark_metadata"];
+
 /// A store, and which of its files to read.
 #[derive(Clone)]
 pub(super) struct Place {
@@ -68,7 +71,9 @@ impl Place {
         if let Some(files) = &self.local {
             let beside = |name| files.files_in(&files.base().join(name), |_| true);
             if self.has_columns {
-                self.refuse_table(&["_delta_log", "metadata", "../metadata"].map(beside).concat())?;
+                self.refuse_table(
+                    &[TABLE_LOGS.map(beside).concat(), ["metadata", "../metadata"].map(beside).concat()].concat(),
+                )?;
             }
             return files.walk(wants, self.filter.is_none());
         }
@@ -89,11 +94,12 @@ impl Place {
     /// A table keeps the files that it has replaced, so their rows would arrive twice.
     fn refuse_table(&self, files: &[StoredFile]) -> Result<()> {
         let is_log = |path: &Path| {
-            path.iter().any(|name| name == "_delta_log") || path.to_string_lossy().ends_with(".metadata.json")
+            path.iter().any(|name| TABLE_LOGS.iter().any(|log| name == *log))
+                || path.to_string_lossy().ends_with(".metadata.json")
         };
         let Some(log) = files.iter().find(|file| is_log(&file.path)) else { return Ok(()) };
         Err(Error::configuration(format!(
-            "{} belongs to a table of Delta or Iceberg, and only that log says which of the table's files count. Export its rows to plain Parquet files, and read those",
+            "{} is the log of a table, and only it says which of the table's files count. Export its rows to plain Parquet files, and read those",
             self.full(&log.path).display()
         )))
     }

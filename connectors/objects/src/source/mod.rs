@@ -29,7 +29,7 @@ pub trait ParquetFiles {
     /// Reads each file as Parquet, and each of its rows as a `T`.
     ///
     /// Columns fill the fields of their names, and so do folders such as `day=2026-05-06`. A file is copied to the temporary directory
-    /// while it is read. The folder of a Delta or Iceberg table is refused, because it keeps files that no longer count.
+    /// while it is read. The folder of a table, such as one of Delta, is refused, because it keeps files that no longer count.
     ///
     /// ```
     /// use millpond::prelude::*;
