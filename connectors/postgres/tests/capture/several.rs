@@ -123,3 +123,18 @@ fn fed_changes_name_their_table_and_a_misspelt_table_is_an_error() {
     assert_says(&misfit, "a row of table a does not fit");
     assert_says(&fed("b").try_tick().unwrap_err().to_string(), "the source has no table b");
 }
+
+#[test]
+fn a_pipeline_that_mirrors_all_tables_is_tested_without_a_database() {
+    let mut pond = TestPond::new(|graph: &Graph<'_>| -> Result<()> {
+        let shop = graph.source("shop", PostgresSource::schema("", "public").all_changes());
+        let tables = shop.as_tables("rows");
+        tables.mirror("copy", PostgresSink::to("", "copy"));
+        tables.mirror("lake", DeltaSink::to("s3://lake/shop"));
+        let orders = table(shop.of_table("orders", "orders")).updates().flat_map(|(_, order)| order);
+        orders.map(|order| order.version.to_string()).sink("out", KafkaSink::to("", "out"));
+        Ok(())
+    });
+    pond.feed("shop", [("orders:id=2", r#"{"id":2,"version":7}"#)]);
+    assert_eq!(pond.tick().output("out"), ["7"]);
+}

@@ -14,8 +14,8 @@ use millpond_connector::error::{Error, Result};
 use millpond_connector::log::BatchLog;
 use millpond_connector::sink::Sink;
 use millpond_connector::source::{
-    Admin, Backlog, Capabilities, FedRecord, FormerPositions, MalformedRecord, Pacing, PartitionPosition, Plan,
-    PlanRequest, Replay, SourceStart, SourceStatus,
+    Admin, Backlog, Capabilities, ColumnDefinition, ColumnValue, FedRecord, FormerPositions, MalformedRecord, Origin,
+    Pacing, PartitionPosition, Plan, PlanRequest, Replay, SourceStart, SourceStatus, TableDefinition,
 };
 use millpond_connector::time::BatchTime;
 use std::task::Waker;
@@ -69,12 +69,13 @@ impl Replace {
         let TestHooks { feed, sinks, .. } = hooks;
         let keep_values = sinks.is_some();
         let source = feed.map(|feed| {
-            let replace = move |name: &Arc<str>, source: Box<dyn Erased>| -> Box<dyn Erased> {
+            let replace = move |name: &Arc<str>, mut source: Box<dyn Erased>| -> Box<dyn Erased> {
                 if source.kind() == QUEUE {
                     feed.lock().unfed.insert(name.to_string());
                     return source;
                 }
-                Box::new(FedSource { name: name.clone(), source, feed: feed.clone(), planned: 0 })
+                let has_origin = source.admin().origin().is_some();
+                Box::new(FedSource { name: name.clone(), source, feed: feed.clone(), planned: 0, has_origin })
             };
             Box::new(replace) as ReplaceSource
         });
@@ -149,6 +150,7 @@ struct FedSource {
     source: Box<dyn Erased>,
     feed: Feed,
     planned: usize,
+    has_origin: bool,
 }
 
 impl FedSource {
@@ -251,4 +253,30 @@ impl Pacing for FedSource {
     }
 }
 
-impl Admin for FedSource {}
+impl Admin for FedSource {
+    fn origin(&self) -> Option<Arc<dyn Origin>> {
+        self.has_origin.then(|| Arc::new(NoDatabase) as _)
+    }
+}
+
+/// Lets a pipeline declare its mirrors. Their sinks are replaced too, so they need no columns.
+#[derive(Debug)]
+struct NoDatabase;
+
+impl Origin for NoDatabase {
+    fn describe(&self, _: Option<&str>) -> Result<Vec<TableDefinition>> {
+        Ok(Vec::new())
+    }
+
+    fn name_of(&self, table: &str) -> String {
+        table.into()
+    }
+
+    fn expect_fields(&self, _: Option<&str>, _: Option<Vec<String>>) {}
+
+    fn expect_mirror(&self, _: Option<&str>) {}
+
+    fn convert(&self, _: &ColumnDefinition, text: &str) -> Result<ColumnValue> {
+        Ok(ColumnValue::Text(text.into()))
+    }
+}
