@@ -71,7 +71,7 @@ pub(crate) fn parquet(session: &SessionContext, files: Listing) -> Result<Provid
         Ok(Schema::try_merge(schemas)?)
     });
     let schema = schema.map_err(refused)?;
-    let deleted = &files.deleted;
+    let deleted = Arc::new(files.deleted.clone());
     partitions::table(&files, |files| {
         if files.iter().any(|file| deleted.contains_key(file)) {
             return without_deleted(Arc::new(schema.clone()), files, deleted.clone());
@@ -82,7 +82,11 @@ pub(crate) fn parquet(session: &SessionContext, files: Listing) -> Result<Provid
 }
 
 /// Reads Parquet files from beginning to end, because deleted rows are known by their numbers.
-fn without_deleted(schema: SchemaRef, files: Vec<PathBuf>, deleted: BTreeMap<PathBuf, Deleted>) -> Result<Provider> {
+fn without_deleted(
+    schema: SchemaRef,
+    files: Vec<PathBuf>,
+    deleted: Arc<BTreeMap<PathBuf, Deleted>>,
+) -> Result<Provider> {
     let wanted = schema.clone();
     let read = move |path: PathBuf| -> Result<Chunks> {
         let chunks = ParquetRecordBatchReader::try_new(File::open(&path).map_err(unfit)?, CHUNK_ROWS).map_err(unfit)?;
