@@ -7,6 +7,8 @@
 //! - `connectors`: the fixtures of local sources and sinks
 //! - `rescued`: windows that have dropped unreadable values
 //! - `tables`, `removals`: rows and states with their deletions
+//! - `skipped`: the row that a failed reader of a table keeps
+//! - `parquet`: a position in a Parquet file
 //! - `json`: replays of batches that had another parser and encoder
 //! - `silence`: windows that a paced watermark has closed, and two sinks at different batches
 //! - `existing`: files that the first start has skipped
@@ -36,12 +38,14 @@ mod labels;
 mod large_keys;
 mod newer;
 mod operators;
+mod parquet;
 mod pushes;
 mod removals;
 mod requests;
 mod rescued;
 mod service;
 mod silence;
+mod skipped;
 mod state;
 mod stored;
 mod tables;
