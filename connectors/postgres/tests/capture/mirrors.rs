@@ -169,13 +169,14 @@ fn a_lake_refuses_a_later_table_whose_generated_column_is_not_logged() {
     let shop = Shop::with("INSERT INTO orders VALUES (1)");
     let source = PostgresSource::schema(shop.connection(), "public").slot(&shop.database);
     let lake = shop.place.path().join("lake");
-    let sink = DeltaSink::to(lake.to_str().unwrap());
+    let sink = DeltaSink::to(format!("file://{}", lake.display()));
     let running =
         start(&shop, |graph| graph.source("shop", source.all_changes()).as_tables("rows").mirror("lake", sink));
-    until("the first table", || lake.join("orders/_delta_log").exists());
+    let running = running.unwrap();
+    until("the table", || !running.await_termination_for(Duration::ZERO).unwrap() && lake.join("orders").exists());
     shop.sql("CREATE TABLE later (id int PRIMARY KEY, twice int GENERATED ALWAYS AS (id * 2) STORED)");
     shop.sql("INSERT INTO later VALUES (1)");
-    assert_says(&refusal(running), "column `twice` of table later would be missing");
+    assert_says(&refusal(Ok(running)), "column `twice` of table later would be missing");
 }
 
 fn newest(sql: &str) -> Shop {
