@@ -24,6 +24,12 @@ memory: ## the peak memory of Python programs that multiply their input, against
 	$(ROOT) python ARGS=tests/test_version.py
 	"$${CARGO_TARGET_DIR:-target}/python/bin/python" addons/python/benches/memory.py $(SHAPES)
 
+mirror: setup-postgres ## a mirror beside Postgres's subscriber, into Delta, and with a large UPDATE; ARGS="postgres --rounds 1"
+	$(ROOT) wheel
+	target=$${CARGO_TARGET_DIR:-target} && python3 -m venv "$$target/mirror" && \
+		"$$target/mirror/bin/pip" install --quiet --force-reinstall "psycopg[binary]" "$$target"/wheels/*.whl && \
+		"$$target/mirror/bin/python" addons/python/benches/mirror.py $(ARGS)
+
 graph: setup-prebuilt+reference ## graph algorithms beside networkx
 	program=$$($(CARGO) test --release -p millpond-graph --features millpond/rocksdb --test graph --no-run --message-format json-render-diagnostics | \
 		grep -o '"executable":"[^"]*' | cut -d '"' -f 4) && scripts/python addons/graph/reference/speed.py "$$program"
