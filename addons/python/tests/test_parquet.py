@@ -53,5 +53,5 @@ def test_a_file_of_another_format_and_a_table_are_refused(tmp_path):
         records(tmp_path, dict, 1, quiet_time=0)
     (tmp_path / "in/_delta_log").mkdir()
     (tmp_path / "in/_delta_log/00000000000000000000.json").touch()
-    with pytest.raises(mp.ConfigurationError, match="a table of Delta"):
+    with pytest.raises(mp.ConfigurationError, match="is the log of a table"):
         records(tmp_path, Order, 1)

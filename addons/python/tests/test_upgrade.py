@@ -13,7 +13,7 @@ import pytest
 from conftest import BUILT, ROOT, lines_in
 from millpond import _codec
 from millpond.testing import Pond
-from upgrade import connectors, service, shuffles, upserts
+from upgrade import connectors, mirrors, service, shuffles, upserts
 from upgrade.archives import ENDINGS, FIXTURES, WITH_EDITION, build_clock, continued, run_module, unpack
 from upgrade.pipelines import INTERVAL, PIPELINES, ZERO_MS, describe, streams_of
 from upgrade.process import LAST_BATCH, time_ms
@@ -90,6 +90,16 @@ def test_upserts_stop_until_the_program_keeps_their_keys_and_columns(archive, cl
     assert run(0, "name", "patches")[1:] == (["PAID|3"], ["0|1||", "1|1|2|3"])
 
 
+@archives("*/mirrors.*.tar.xz")
+def test_a_mirror_of_all_tables_removes_the_rows_that_only_its_state_knows(archive, clock, tmp_path):
+    unpack(archive, tmp_path)
+    with upserts.database(BUILT / "test_server") as connection:
+        upserts.psql(connection, (tmp_path / "tables.sql").read_text())
+        changes = "DELETE FROM orders WHERE id IN (2, 4); INSERT INTO orders VALUES (5, 5)"
+        run_module(clock, tmp_path, ["upgrade.mirrors", connection, "stopped", changes], 0)
+        assert upserts.psql(connection, "TABLE copy.orders ORDER BY 1") == ["1|1.50", "3|", "5|5"]
+
+
 @archives("*/connectors.tar.xz")
 @pytest.mark.parametrize("ending", ENDINGS)
 def test_connectors_in_python_continue_from_the_positions_and_cursors_of_a_release(archive, ending, clock, tmp_path):
@@ -162,6 +172,7 @@ def test_the_output_of_each_stream_would_show_that_its_state_is_lost(name):
 def test_every_pipeline_and_the_last_release_have_fixtures():
     for name, ending in itertools.product(PIPELINES, ENDINGS):
         assert any(FIXTURES.glob(f"*/{name}-*-{ending}.tar.xz")), "run `scripts/fixtures HEAD python`"
+    assert any(FIXTURES.glob("*/mirrors.killed.tar.xz")), "run `scripts/fixtures HEAD python`"
     release = (ROOT / "RELEASED").read_text()[:7]
     for name in ("values-rocksdb-killed", "service.store.killed", "upserts.killed", "connectors", "shuffles"):
         assert (FIXTURES / release / f"{name}.tar.xz").exists(), f"run `scripts/fixtures {release} python`"
@@ -185,6 +196,7 @@ def test_every_stateful_operator_is_in_a_pipeline():
         }
         for name in PIPELINES:
             describe(mp.StreamingContext(name, directory="unused"), name, mp.Channel())
+        mirrors.describe(mp.StreamingContext("mirrors", directory="unused"), "")
     assert {"DStream.window", "DStream.schema", "EventStream.session", "Windowed.count"} < spies.keys()
     assert [name for name, spy in spies.items() if not spy.called] == [], ADVICE
 

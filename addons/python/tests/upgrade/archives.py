@@ -16,7 +16,7 @@ import tempfile
 from functools import partial
 from pathlib import Path
 
-from upgrade import upserts
+from upgrade import mirrors, upserts
 from upgrade.pipelines import PIPELINES
 from upgrade.process import LAST_BATCH, LIMIT_SECONDS, time_ms
 from upgrade.shuffles import broker_in
@@ -87,6 +87,14 @@ def write_upserts(test_server: Path, ending: str, clock: Path, directory: Path) 
         (directory / "tables.sql").write_text(upserts.dump(connection))
 
 
+def write_mirrors(test_server: Path, ending: str, clock: Path, directory: Path) -> None:
+    with upserts.database(test_server) as connection:
+        upserts.psql(connection, mirrors.TABLES)
+        for end, rows in [("stopped", "(1, 1.50), (2, 2)"), (ending, "(3, NULL), (4, 4)")]:
+            run_module(clock, directory, ["upgrade.mirrors", connection, end, f"INSERT INTO orders VALUES {rows}"], ENDINGS[end])
+        (directory / "tables.sql").write_text(upserts.dump(connection))
+
+
 def unpack(archive: Path, directory: Path) -> None:
     subprocess.run(["tar", "-xf", archive, "-C", directory], check=True)
 
@@ -115,6 +123,7 @@ def write(test_server: Path, folder: Path) -> None:
     writers = {"-".join([name, *variant]): partial(write_pipeline, name, *variant) for name in PIPELINES for variant in variants}
     writers |= {f"service.{place}.{ending}": partial(write_service, place, ending) for place in PLACES for ending in ENDINGS}
     writers |= {f"upserts.{ending}": partial(write_upserts, test_server, ending) for ending in ENDINGS}
+    writers |= {f"mirrors.{ending}": partial(write_mirrors, test_server, ending) for ending in ENDINGS}
     writers |= {"connectors": write_connectors, "shuffles": partial(write_shuffles, test_server)}
     folder.mkdir(parents=True, exist_ok=True)
     for name, writer in writers.items():
