@@ -92,7 +92,7 @@ def pipeline(place: str, source: str, target: str, memory_mib: str) -> None:
     if target.startswith("postgres:"):
         sink = mp.PostgresSink(target, "public")
     else:
-        sink = mp.DeltaSink(target, properties={"delta.enableDeletionVectors": "true"}, commit_interval=0.01)
+        sink = mp.DeltaSink(target, properties={"delta.enableDeletionVectors": "true"}, commit_interval=0)
         options["batch_interval"] = 0.01
     app = mp.StreamingContext("mirror", directory=f"{place}/pond", **options)
     app.tables("shop", mp.PostgresSource(source, schema="public")).mirror("copy", sink)
@@ -158,6 +158,7 @@ def into_delta(rows: int, commits: int) -> None:
         source, table = create("shop"), Path(place, "lake/orders")
         shop = connect(source)
         shop.execute(f"SET synchronous_commit = on; {SCHEMA}; {ORDERS}(1, {rows}) n; SELECT setseed(0)")
+        shop.execute(f"UPDATE orders SET status = 'the last' WHERE id = {rows}")
         versions: list[str] = []
 
         def shows(status: str) -> bool:
@@ -177,12 +178,11 @@ def into_delta(rows: int, commits: int) -> None:
             return sum(path.stat().st_size for path in table.glob(pattern))
 
         with millpond(place, source, f"{place}/lake"):
-            until(lambda: shows("new"))
-            change(0)
-            patterns, began = ["*.parquet", "*.bin", "_delta_log/*"], time.monotonic()
+            until(lambda: shows("the last"))
+            patterns, began = ["*.parquet", "**/*.bin", "_delta_log/*"], time.monotonic()
             before = [size(pattern) for pattern in patterns]
             for number in range(commits):
-                change(number + 1)
+                change(number)
             took = (time.monotonic() - began) / commits
         data, vectors, log = ((size(pattern) - old) / commits / 1024 for pattern, old in zip(patterns, before, strict=True))
         print(
@@ -222,7 +222,7 @@ def main() -> None:
     parser.add_argument("--rounds", type=int, default=3)
     parser.add_argument("--debezium", help="benches/debezium/run adds Debezium's engine, which only counts the records")
     parser.add_argument("--delta-rows", type=int, nargs="+", default=[200_000, 2_000_000])
-    parser.add_argument("--commits", type=int, default=4000, help="enough that the files of the table are compacted")
+    parser.add_argument("--commits", type=int, default=4000, help="each changes ten rows")
     parser.add_argument("--memory", type=int, default=128, help="in MiB")
     options = parser.parse_args()
     parts = options.parts or ["postgres", "delta", "memory"]
