@@ -126,11 +126,12 @@ def into_postgres(rows: int, order: list[str], debezium: str | None) -> dict[str
             began = time.monotonic()
             with subscription() if side == "subscriber" else millpond(place, source, targets[side]):
                 until(lambda: has_order(copy, f"id = {last_id}"))
-                while took := time.monotonic() - began:
-                    if copy.execute(DIGEST).fetchone() == expected or took > LIMIT_SECONDS:
-                        break
-            assert copy.execute(DIGEST).fetchone() == expected, f"the copy of the {side} differs"
-            return took
+                while True:
+                    # The digest reads all rows, and its time does not count.
+                    took = time.monotonic() - began
+                    if copy.execute(DIGEST).fetchone() == expected:
+                        return took
+                    assert took <= LIMIT_SECONDS, f"the copy of the {side} differs"
 
         times: dict[str, list[float]] = {}
         for changes in (0, rows):
@@ -159,13 +160,14 @@ def into_delta(rows: int, commits: int) -> None:
         shop = connect(source)
         shop.execute(f"SET synchronous_commit = on; {SCHEMA}; {ORDERS}(1, {rows}) n; SELECT setseed(0)")
         shop.execute(f"UPDATE orders SET status = 'the last' WHERE id = {rows}")
-        versions: list[str] = []
+        version = 0
 
         def shows(status: str) -> bool:
             """Looks for a status in the statistics of the log."""
-            while (entry := table / f"_delta_log/{len(versions):020}.json").exists():
-                versions.append(entry.read_text())
-                if f'\\"{status}\\"' in versions[-1]:
+            nonlocal version
+            while (entry := table / f"_delta_log/{version:020}.json").exists():
+                version += 1
+                if f'\\"{status}\\"' in entry.read_text():
                     return True
             return False
 
