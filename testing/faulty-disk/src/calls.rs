@@ -67,7 +67,7 @@ impl FileSystem for FaultFileSystem {
         world.enter_whole(Call::Rename)?;
         let inode = world.names.remove(from).ok_or_else(not_found)?;
         world.names.insert(to.to_owned(), inode);
-        world.unsynced.push(NameChange::Rename(from.to_owned(), to.to_owned()));
+        world.unsynced.push(NameChange::Rename(from.to_owned(), to.to_owned(), inode));
         Ok(())
     }
 
@@ -83,7 +83,7 @@ impl FileSystem for FaultFileSystem {
         let mut world = self.lock();
         world.enter_whole(Call::SyncDirectory)?;
         let (inside, rest) = std::mem::take(&mut world.unsynced).into_iter().partition(|change: &NameChange| {
-            let (NameChange::Link(path, _) | NameChange::Unlink(path) | NameChange::Rename(path, _)) = change;
+            let (NameChange::Link(path, _) | NameChange::Unlink(path) | NameChange::Rename(path, ..)) = change;
             path.parent() == Some(directory)
         });
         world.unsynced = rest;

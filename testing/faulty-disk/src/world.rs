@@ -36,7 +36,7 @@ pub(super) struct Inode {
 #[derive(Clone)]
 pub(super) enum NameChange {
     Link(PathBuf, u64),
-    Rename(PathBuf, PathBuf),
+    Rename(PathBuf, PathBuf, u64),
     Unlink(PathBuf),
 }
 
@@ -109,8 +109,10 @@ impl World {
             NameChange::Link(path, inode) => {
                 self.durable_names.insert(path, inode);
             }
-            NameChange::Rename(from, to) => {
-                if let Some(inode) = self.durable_names.remove(&from) {
+            // A rename moves its own file, and never an earlier one that had the same name.
+            NameChange::Rename(from, to, inode) => {
+                if self.durable_names.get(&from) == Some(&inode) {
+                    self.durable_names.remove(&from);
                     self.durable_names.insert(to, inode);
                 }
             }
