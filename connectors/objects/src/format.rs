@@ -41,10 +41,18 @@ pub(crate) trait Table: fmt::Debug + Send + Sync {
     fn fence(&self, start: &SinkStart, task: u32, stage: &Stage<'_>) -> Result<()>;
 
     /// Commits the staged files of whole batches, unless an earlier attempt has.
-    fn append(&self, batches_ms: RangeInclusive<u64>, staged: &mut dyn Iterator<Item = Result<Vec<u8>>>) -> Result<()>;
+    fn append(&self, batches_ms: RangeInclusive<u64>, staged: StagedFiles<'_>) -> Result<()>;
 
     /// Ends all work until the next fence.
     fn cancel(&self);
+}
+
+/// The files of a shipment. Together they can exceed the memory, so a table reads each when it needs it.
+#[cfg_attr(not(feature = "tables"), expect(dead_code, reason = "there are no tables"))]
+#[derive(Clone, Copy)]
+pub(crate) struct StagedFiles<'a> {
+    pub(crate) count: usize,
+    pub(crate) read: &'a dyn Fn(usize) -> Result<Vec<u8>>,
 }
 
 /// Where the rows of a table wait. A fence checks that the table is not ahead of it.

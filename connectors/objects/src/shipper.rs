@@ -13,7 +13,7 @@ use millpond_connector::source::server_waits::Background;
 use millpond_connector::{BatchTime, Error, ErrorKind, Result};
 
 use crate::files::ObjectFiles;
-use crate::format::Format;
+use crate::format::{Format, StagedFiles};
 use crate::outbox::{Outbox, Shipment, Waiting};
 
 /// Time between two looks at what waits.
@@ -274,11 +274,12 @@ impl Work {
     /// Writes an object that is noted, unless an earlier attempt has.
     fn write(&self, shipment: &Shipment) -> Result<()> {
         if !self.outbox.is_shipped(shipment)? {
-            let mut files = shipment.files.iter().map(|file| self.outbox.read(file));
+            let Shipment { files, object } = shipment;
             if let Some(table) = self.format.table() {
-                table.append(batch_ms(shipment.files.first())?..=batch_ms(shipment.files.last())?, &mut files)?;
+                let staged = StagedFiles { count: files.len(), read: &|at| self.outbox.read(&files[at]) };
+                table.append(batch_ms(files.first())?..=batch_ms(files.last())?, staged)?;
             } else {
-                self.format.ship(&mut files, &self.files, &shipment.object)?;
+                self.format.ship(&mut files.iter().map(|file| self.outbox.read(file)), &self.files, object)?;
             }
             millpond_connector::failpoints::reach(crate::failpoint::OBJECT_WRITTEN);
             tracing::debug!(object = shipment.object, "written");

@@ -9,6 +9,7 @@ use millpond_connector::{Error, ErrorKind, Result};
 
 use super::Target;
 use super::entry::{Entry, Part};
+use crate::format::StagedFiles;
 
 /// Writes the shipment of an entry, and deletes `garbage` and the commits before the entry. Returns the entry.
 pub(super) fn run(target: &Target, entry: Entry, garbage: &[PathBuf]) -> Result<Entry> {
@@ -37,7 +38,8 @@ fn ship(Target { files, log, format, task }: &Target, parts: &[Part]) -> Result<
         })
     };
     if let Some(table) = format.table() {
-        table.append(first.batches_ms.0..=last.batches_ms.1, &mut parts.iter().map(content))?;
+        let staged = StagedFiles { count: parts.len(), read: &|at| content(&parts[at]) };
+        table.append(first.batches_ms.0..=last.batches_ms.1, staged)?;
     } else {
         format.ship(&mut parts.iter().map(content), files, &name)?;
     }

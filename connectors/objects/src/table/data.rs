@@ -90,37 +90,52 @@ impl Buffer<'_> {
     }
 }
 
-pub(super) type Staged<'a> = &'a mut dyn Iterator<Item = Result<Vec<u8>>>;
-
 /// Writes the records of staged files that have the same shape. Also returns the keys whose rows they replace.
 pub(super) fn write(
     log: &dyn Log,
     shape: &Shape,
     layout: &Layout,
-    staged: Staged<'_>,
+    mut staged: impl DoubleEndedIterator<Item = Result<Vec<u8>>>,
     room_bytes: u64,
 ) -> Result<(Vec<DataFile>, Keys)> {
     let mut buffer = Buffer { log, layout, partitions: BTreeMap::new(), bytes: 0, room_bytes, written: Vec::new() };
-    let (mut keys, mut all) = (Keys::new(shape, layout), Vec::new());
-    read(shape, layout, staged, |rows, removals| {
-        if shape.key.is_empty() {
-            return buffer.add(&rows);
+    let mut keys = Keys::new(shape, layout);
+    if shape.key.is_empty() {
+        read(shape, layout, &mut staged, |rows, _| buffer.add(&rows))?;
+    }
+    // The last record of a key counts, so an upsert goes from the end to the beginning.
+    while let Some(files) = last_files(&mut staged)? {
+        let mut parts = Vec::new();
+        read(shape, layout, files.into_iter().map(Ok), |rows, removals| {
+            parts.push((rows, removals));
+            Ok(())
+        })?;
+        for (rows, removals) in parts.into_iter().rev() {
+            buffer.add(&keys.add_earlier(&rows, &removals)?)?;
         }
-        all.push((rows, removals));
-        Ok(())
-    })?;
-    for (rows, removals) in all.into_iter().rev() {
-        buffer.add(&keys.add_earlier(&rows, &removals)?)?;
     }
     buffer.flush()?;
     Ok((buffer.written, keys))
+}
+
+/// Takes as many files from the end as are worth turning into columns. They keep their order.
+fn last_files(staged: &mut impl DoubleEndedIterator<Item = Result<Vec<u8>>>) -> Result<Option<Vec<Vec<u8>>>> {
+    let (mut files, mut bytes) = (Vec::new(), 0);
+    while bytes < COLUMNS_BYTES
+        && let Some(file) = staged.next_back().transpose()?
+    {
+        bytes += file.len();
+        files.push(file);
+    }
+    files.reverse();
+    Ok(Some(files).filter(|files| !files.is_empty()))
 }
 
 /// Passes the records on as columns, with a flag for each that is set for a removal.
 fn read(
     shape: &Shape,
     layout: &Layout,
-    staged: Staged<'_>,
+    staged: impl Iterator<Item = Result<Vec<u8>>>,
     mut each: impl FnMut(RecordBatch, Vec<bool>) -> Result<()>,
 ) -> Result<()> {
     let (mut rows, mut removals, mut bytes) = (shape.rows(&layout.fields)?, Vec::new(), 0);

@@ -3,9 +3,10 @@
 //! Each staged row names its table and its columns, because both can change at any time. A shipment becomes one commit of each table
 //! that it has rows for. Each table has its own marks, so a shipment that is repeated skips those that it has reached.
 
+use std::borrow::Cow;
 use std::collections::{BTreeMap, HashMap};
 use std::fmt;
-use std::ops::RangeInclusive;
+use std::ops::{Range, RangeInclusive};
 use std::sync::{Arc, Mutex};
 
 use millpond_columns::{Declared, FieldType};
@@ -18,23 +19,68 @@ use serde::{Deserialize, Serialize, Serializer};
 use super::writer::{Open, Writer, lock};
 use crate::Parquet;
 use crate::files::ObjectFiles;
-use crate::format::{Stage, Table};
+use crate::format::{Stage, StagedFiles, Table};
 use crate::parquet::frames;
 use crate::shape::{ColumnType, Shape};
+use crate::shipper::object_room;
 
 /// Begins each staged file, and names the layout of its rows.
 const DESCRIPTION: &[u8] = b"rows of tables 1";
 
+/// The length before each frame.
+const FRAME_BYTES: usize = size_of::<u32>();
+
 /// A column with its kind, and whether it is a list.
-type Column = (String, ColumnKind, bool);
+type Column<Name = String> = (Name, ColumnKind, bool);
 
 /// It follows the name of its table.
 #[derive(Serialize, Deserialize)]
-struct StagedRow {
+struct StagedRow<'a> {
     is_new: bool,
     is_removal: bool,
+    #[serde(borrow)]
+    key: Vec<&'a str>,
+    values: Values<'a>,
+}
+
+type Values<'a> = Vec<(Column<&'a str>, ColumnValue)>;
+
+fn take<'a, T: Deserialize<'a>>(bytes: &mut &'a [u8]) -> Result<T> {
+    codec::take(bytes).ok_or_else(|| Error::new(ErrorKind::Restore, "staged rows are damaged"))
+}
+
+/// What a shipment has for one table.
+#[derive(Default)]
+struct Share {
+    /// Its first row is a new one.
+    may_be_new: bool,
+    /// As in the last row. Columns that only earlier rows have follow.
+    columns: Vec<Column>,
     key: Vec<String>,
-    values: Vec<(Column, ColumnValue)>,
+    /// The number of each file that has its rows, with their runs of frames.
+    places: Vec<(usize, Vec<Range<usize>>)>,
+}
+
+impl Share {
+    fn add(&mut self, row: &StagedRow<'_>, file: usize, frame: Range<usize>) {
+        self.may_be_new |= self.places.is_empty() && row.is_new;
+        let own = row.values.iter().map(|(column, _)| *column);
+        let is_same = |(own, known): (Column<&str>, &Column)| own == (&known.0, known.1, known.2);
+        if self.columns.len() < row.values.len() || !own.clone().zip(&self.columns).all(is_same) {
+            self.columns.retain(|(known, ..)| own.clone().all(|(name, ..)| name != known));
+            self.columns.splice(..0, own.map(|(name, kind, is_list)| (name.to_owned(), kind, is_list)));
+        }
+        if self.key != row.key {
+            self.key = row.key.iter().map(|&name| name.to_owned()).collect();
+        }
+        match self.places.last_mut().filter(|(last, _)| *last == file) {
+            None => self.places.push((file, vec![frame])),
+            Some((_, runs)) => match runs.last_mut().filter(|run| run.end == frame.start) {
+                None => runs.push(frame),
+                Some(run) => run.end = frame.end,
+            },
+        }
+    }
 }
 
 /// Where a table format keeps the tables of a database.
@@ -67,7 +113,8 @@ impl Encoder {
         };
         let (is_new, is_removal) = (change == RowChange::Inserted, change == RowChange::Removed);
         let mut staged = Vec::with_capacity(512);
-        codec::encode(&(&table.name, StagedRow { is_new, is_removal, key: table.key.clone(), values }), &mut staged)?;
+        let key = table.key.iter().map(String::as_str).collect();
+        codec::encode(&(&table.name, StagedRow { is_new, is_removal, key, values }), &mut staged)?;
         out.push(None, Some(&staged));
         Ok(())
     }
@@ -85,13 +132,13 @@ impl Encoder {
     }
 
     /// Returns `None` if the table lacks a column of the row.
-    fn values(&self, table: &TableDefinition, row: &TextRow) -> Result<Option<Vec<(Column, ColumnValue)>>> {
+    fn values<'r>(&self, table: &TableDefinition, row: &'r TextRow) -> Result<Option<Values<'r>>> {
         let mut values = Vec::with_capacity(table.columns.len());
         for (name, text) in row.columns() {
             let Some(column) = table.columns.iter().find(|column| column.name == name) else { return Ok(None) };
             let value = text.map_or(Ok(ColumnValue::Null), |text| self.origin.convert(column, text));
             let value = value.map_err(|error| error.context(format!("table {}", table.name)))?;
-            values.push(((column.name.clone(), column.kind, column.is_list), value));
+            values.push(((name, column.kind, column.is_list), value));
         }
         Ok(Some(values))
     }
@@ -155,30 +202,36 @@ impl Database {
         Ok(())
     }
 
-    fn append_to(&self, table: &str, staged: &[&[u8]], batches_ms: &RangeInclusive<u64>) -> Result<()> {
-        let rows = staged.iter().map(|row| codec::decode(row)).collect::<Result<Vec<StagedRow>>>()?;
-        let (Some(first), Some(last)) = (rows.first(), rows.last()) else { return Ok(()) };
-        let mut columns = Vec::<Column>::new();
-        for (column, _) in rows.iter().rev().flat_map(|row| &row.values) {
-            if columns.iter().all(|(name, ..)| *name != column.0) {
-                columns.push(column.clone());
+    fn append_to<'f>(
+        &self,
+        table: &str,
+        share: &Share,
+        batches_ms: &RangeInclusive<u64>,
+        read: &dyn Fn(usize) -> Result<Cow<'f, [u8]>>,
+    ) -> Result<()> {
+        let Share { may_be_new, columns, key, places } = share;
+        let encoder = encoder(columns, key);
+        let description = encoder.shape()?.description();
+        let convert = |at: usize| {
+            let ((number, runs), mut converted, mut record) = (&places[at], Vec::new(), Vec::new());
+            let mut frame = |value: &[u8]| {
+                converted.extend((value.len() as u32).to_le_bytes());
+                converted.extend_from_slice(value);
+            };
+            frame(&description);
+            let file = read(*number)?;
+            for mut row in runs.iter().flat_map(|run| frames(&file[run.clone()])) {
+                let (_, row): (&str, StagedRow<'_>) = take(&mut row)?;
+                let value = |(name, ..): &Column| Some(Plain(&row.values.iter().find(|(of, _)| of.0 == name)?.1));
+                let values = Vec::from_iter(columns.iter().map(value));
+                record.splice(.., [row.is_removal.into()]);
+                encoder.declared.iter().try_for_each(|declared| declared.encode(&values, &mut record))?;
+                frame(&record);
             }
-        }
-        let encoder = encoder(&columns, &last.key);
-        let (mut file, mut record) = (Vec::new(), Vec::new());
-        let mut frame = |value: &[u8]| file.extend([&(value.len() as u32).to_le_bytes(), value].concat());
-        frame(&encoder.shape()?.description());
-        for row in &rows {
-            let value = |(name, ..): &Column| Some(Plain(&row.values.iter().find(|(column, _)| column.0 == *name)?.1));
-            record.splice(.., [row.is_removal.into()]);
-            encoder
-                .declared
-                .iter()
-                .try_for_each(|declared| declared.encode(&Vec::from_iter(columns.iter().map(value)), &mut record))?;
-            frame(&record);
-        }
-        let writer = self.writer(table, encoder.shape(), *batches_ms.end(), first.is_new)?;
-        writer.append(batches_ms.clone(), &mut std::iter::once(Ok(file)))
+            Ok(converted)
+        };
+        let writer = self.writer(table, encoder.shape(), *batches_ms.end(), *may_be_new)?;
+        writer.append(batches_ms.clone(), StagedFiles { count: places.len(), read: &convert })
     }
 }
 
@@ -216,20 +269,34 @@ impl Table for Database {
         if (stage.cursor)()?.is_none() { self.create_all() } else { Ok(()) }
     }
 
-    fn append(&self, batches_ms: RangeInclusive<u64>, staged: &mut dyn Iterator<Item = Result<Vec<u8>>>) -> Result<()> {
-        let (files, mut tables) = (staged.collect::<Result<Vec<_>>>()?, BTreeMap::<String, Vec<&[u8]>>::new());
-        for file in &files {
-            if frames(file).next() != Some(DESCRIPTION) {
+    fn append(&self, batches_ms: RangeInclusive<u64>, staged: StagedFiles<'_>) -> Result<()> {
+        let mut room_bytes = lock(&self.fenced).as_ref().map_or(0, |fenced| object_room(&fenced.start));
+        let (mut shares, mut kept) = (BTreeMap::<String, Share>::new(), Vec::new());
+        for number in 0..staged.count {
+            let file = (staged.read)(number)?;
+            if frames(&file).next() != Some(DESCRIPTION) {
                 let what = "rows of another sink are still staged. Start the earlier program once more, and stop it gracefully";
                 return Err(Error::new(ErrorKind::Restore, what));
             }
-            for mut row in frames(file).skip(1) {
-                let table =
-                    codec::take(&mut row).ok_or_else(|| Error::new(ErrorKind::Restore, "staged rows are damaged"))?;
-                tables.entry(table).or_default().push(row);
+            let mut end = FRAME_BYTES + DESCRIPTION.len();
+            for mut row in frames(&file).skip(1) {
+                let frame = end..end + FRAME_BYTES + row.len();
+                end = frame.end;
+                let (table, row): (&str, StagedRow<'_>) = take(&mut row)?;
+                match shares.get_mut(table) {
+                    Some(share) => share.add(&row, number, frame),
+                    None => shares.entry(table.to_owned()).or_default().add(&row, number, frame),
+                }
             }
+            // Only the files of a large transaction are read again for each table.
+            room_bytes = room_bytes.saturating_sub(file.len() as u64);
+            kept.extend((room_bytes > 0).then_some(file));
         }
-        tables.iter().try_for_each(|(table, rows)| self.append_to(table, rows, &batches_ms))
+        let read = |number: usize| match kept.get(number) {
+            Some(file) => Ok(Cow::Borrowed(&file[..])),
+            None => (staged.read)(number).map(Cow::Owned),
+        };
+        shares.iter().try_for_each(|(table, share)| self.append_to(table, share, &batches_ms, &read))
     }
 
     fn cancel(&self) {

@@ -1,6 +1,8 @@
 //! The keys of rows, in a form that is the same in staged records and in the files of a table.
 
 use std::collections::HashSet;
+use std::hash::{BuildHasher, RandomState};
+use std::sync::LazyLock;
 
 use arrow_array::RecordBatch;
 use arrow_schema::{DataType, Field, Fields};
@@ -14,7 +16,14 @@ use super::{Layout, failed};
 use crate::Parquet;
 use crate::shape::Shape;
 
-pub(super) type Key = Vec<Option<Scalar<'static>>>;
+/// The hash of a key, which is too long to collide. Only this process knows it.
+pub(super) type Key = [u32; 3];
+
+fn hash(values: &[Option<Scalar<'_>>]) -> Key {
+    static HASHERS: LazyLock<[RandomState; 2]> = LazyLock::new(Default::default);
+    let [one, two] = HASHERS.each_ref().map(|hasher| hasher.hash_one(values));
+    [(one >> 32) as u32, one as u32, two as u32]
+}
 
 #[derive(Clone, PartialEq)]
 pub(super) struct KeyColumn {
@@ -65,7 +74,7 @@ impl Keys {
 
     /// Returns the key of each row. `partition` has the texts of the columns that a file lacks.
     pub(super) fn of(&self, rows: &RecordBatch, partition: &Value) -> Result<Vec<Key>> {
-        let mut keys = vec![Key::new(); rows.num_rows()];
+        let mut keys = vec![Vec::new(); rows.num_rows()];
         for column @ KeyColumn { name, is_stored, .. } in &self.columns {
             let values =
                 match (column.place_in(rows.schema_ref().fields()).map(|at| rows.column(at)), partition.get(name)) {
@@ -93,7 +102,7 @@ impl Keys {
             };
             keys.iter_mut().zip(values).for_each(|(key, value)| key.push(value.and_then(comparable)));
         }
-        Ok(keys)
+        Ok(keys.iter().map(|values| hash(values)).collect())
     }
 
     /// Adds records that precede those so far. Returns the rows that no later record replaces.

@@ -3,7 +3,6 @@
 //! Where the table has deletion vectors, a row is only marked. Otherwise its file is written again, so readers need no delete files.
 
 use std::collections::BTreeMap;
-use std::hash::{BuildHasher, RandomState};
 use std::sync::Arc;
 
 use arrow_array::RecordBatch;
@@ -24,14 +23,13 @@ const DEAD_SHARE: u64 = 5;
 #[derive(Default)]
 pub(super) struct Index {
     columns: Vec<KeyColumn>,
-    hashers: [RandomState; 2],
     /// By path. A file never changes.
     files: BTreeMap<String, Known>,
 }
 
 struct Known {
-    /// The hash of each key in two parts, which are too long to collide, and the number of its row. Sorted.
-    rows: Vec<(u64, u32, u32)>,
+    /// Each key with the number of its row. Sorted.
+    rows: Vec<(Key, u32)>,
     /// The descriptor of `deleted`.
     vector: Value,
     deleted: Deleted,
@@ -40,10 +38,6 @@ struct Known {
 }
 
 impl Index {
-    fn hash(&self, key: &Key) -> (u64, u32) {
-        (self.hashers[0].hash_one(key), self.hashers[1].hash_one(key) as u32)
-    }
-
     /// Brings `replaced` up to the version of the table that was read last.
     pub(super) fn replace(
         &mut self,
@@ -63,7 +57,7 @@ impl Index {
             live.get(path).is_some_and(|file| file.vector == *vector)
                 && (folder.is_some() || !matches!(rest, Rest::Marked { .. }))
         });
-        let mut changed = Vec::from_iter(keys.changed.iter().map(|key| self.hash(key)));
+        let mut changed = Vec::from_iter(keys.changed.iter().copied());
         changed.sort_unstable();
         let mut marked = Vec::new();
         for (path, file) in &live {
@@ -104,8 +98,7 @@ impl Index {
             let columns = ProjectionMask::roots(reader.parquet_schema(), keys.places_in(reader.schema().fields()));
             for batch in live_rows(reader.with_projection(columns), path, &Deleted::new())? {
                 for key in keys.of(&batch?, &file.partition)? {
-                    let (high, low) = self.hash(&key);
-                    rows.push((high, low, rows.len() as u32));
+                    rows.push((key, rows.len() as u32));
                 }
             }
             rows.sort_unstable();
@@ -122,17 +115,17 @@ impl Index {
 }
 
 impl Known {
-    /// Returns the numbers of the rows with these sorted hashes.
-    fn rows_with(&self, hashes: &[(u64, u32)]) -> Vec<u64> {
-        let number = |row: &(u64, u32, u32)| u64::from(row.2);
-        if self.rows.len() < hashes.len() {
-            return self.rows.iter().filter(|row| hashes.binary_search(&(row.0, row.1)).is_ok()).map(number).collect();
+    /// Returns the numbers of the rows with these sorted keys.
+    fn rows_with(&self, keys: &[Key]) -> Vec<u64> {
+        let number = |row: &(Key, u32)| u64::from(row.1);
+        if self.rows.len() < keys.len() {
+            return self.rows.iter().filter(|row| keys.binary_search(&row.0).is_ok()).map(number).collect();
         }
-        let with = |&hash: &(u64, u32)| {
-            let first = self.rows.partition_point(|row| (row.0, row.1) < hash);
-            self.rows[first..].iter().take_while(move |row| (row.0, row.1) == hash)
+        let with = |&key: &Key| {
+            let first = self.rows.partition_point(|row| row.0 < key);
+            self.rows[first..].iter().take_while(move |row| row.0 == key)
         };
-        hashes.iter().flat_map(with).map(number).collect()
+        keys.iter().flat_map(with).map(number).collect()
     }
 }
 

@@ -14,7 +14,7 @@ use super::keys::Keys;
 use super::upsert::Index;
 use super::{Commit, DataFile, Layout, Log, Marks, Replaced, UNCOMMITTED_LIMIT_MS, data, now_ms, race};
 use crate::files::ObjectFiles;
-use crate::format::{Stage, Table};
+use crate::format::{Stage, StagedFiles, Table};
 use crate::outbox::Outbox;
 use crate::parquet::frames;
 use crate::shape::Shape;
@@ -212,7 +212,7 @@ impl Table for Writer {
         self.fence_after(start, task, &staged_ms, stage.outbox, false)
     }
 
-    fn append(&self, batches_ms: RangeInclusive<u64>, staged: &mut dyn Iterator<Item = Result<Vec<u8>>>) -> Result<()> {
+    fn append(&self, batches_ms: RangeInclusive<u64>, staged: StagedFiles<'_>) -> Result<()> {
         let mut fenced = lock(&self.fenced);
         let fenced = fenced.as_mut().ok_or_else(|| Error::new(ErrorKind::Stopped, "the table sink has stopped"))?;
         fenced.append(&batches_ms, staged).map_err(|error| error.context(&self.name))
@@ -227,11 +227,7 @@ impl Table for Writer {
 }
 
 impl Fenced {
-    fn append(
-        &mut self,
-        batches_ms: &RangeInclusive<u64>,
-        staged: &mut dyn Iterator<Item = Result<Vec<u8>>>,
-    ) -> Result<()> {
+    fn append(&mut self, batches_ms: &RangeInclusive<u64>, staged: StagedFiles<'_>) -> Result<()> {
         if self.has(batches_ms)? {
             return Ok(());
         }
@@ -239,16 +235,12 @@ impl Fenced {
         let mut written = match self.written.take() {
             Some(written) if written.last_ms == last_ms && self.accepts(&written)? => written,
             _ => {
-                let Some(first) = staged.next().transpose()? else { return Ok(()) };
+                let mut files = (0..staged.count).map(staged.read);
+                let Some(first) = files.next().transpose()? else { return Ok(()) };
                 let (shape, began_ms) = (Shape::from_description(frames(&first).next().unwrap_or_default())?, now_ms());
                 let layout = self.layout(&shape)?;
-                let (files, keys) = data::write(
-                    &*self.log,
-                    &shape,
-                    &layout,
-                    &mut std::iter::once(Ok(first)).chain(staged),
-                    self.room_bytes,
-                )?;
+                let (files, keys) =
+                    data::write(&*self.log, &shape, &layout, std::iter::once(Ok(first)).chain(files), self.room_bytes)?;
                 Written { last_ms, began_ms, shape, layout, files, keys, replaced: Replaced::new() }
             }
         };
