@@ -14,6 +14,7 @@ use super::origin::Database;
 use super::position::Position;
 use super::publication::Version;
 use super::record::{Column, Layout, Value, table_field};
+use super::rows::Rows;
 use super::{Handle, PostgresSource, login, retry};
 use crate::session::Session;
 
@@ -62,7 +63,7 @@ pub(super) struct Table {
 /// The encoded keys and rows that a query has read, in key order.
 pub(super) struct Read {
     pub(super) columns: Vec<Column>,
-    pub(super) rows: Vec<(Vec<u8>, Vec<u8>)>,
+    pub(super) rows: Rows,
     /// Whether further rows may match.
     pub(super) has_more: bool,
 }
@@ -312,22 +313,20 @@ impl<'a> Server<'a> {
         layout.kept.iter().for_each(|at| list[*at] = escape_identifier(&layout.columns[*at].name));
         let (list, key) = (list.join(", "), table.key_list());
         let sql = format!("SELECT {list} FROM {name} WHERE {condition} ORDER BY {key} LIMIT {limit_rows}; COMMIT");
-        let (mut rows, mut bytes) = (Vec::new(), 0);
+        let (mut rows, mut is_cut) = (Rows::default(), false);
         self.session.run(&what, async {
             let mut messages = pin!(self.session.client().simple_query_raw(&sql).await?);
             while let Some(message) = messages.try_next().await? {
                 let SimpleQueryMessage::Row(row) = message else { continue };
-                let values = (0..row.len()).map(|at| Ok(row.try_get(at)?.map_or(Value::Null, Value::Text)));
-                let values = values.collect::<Result<Vec<_>, tokio_postgres::Error>>()?;
-                let (key, row) = (layout.encode(&layout.key, &values), layout.encode(&layout.kept, &values));
-                bytes += key.len() + row.len();
-                if bytes <= READ_LIMIT_BYTES || rows.is_empty() {
-                    rows.push((key, row));
+                let mut values = Vec::with_capacity(row.len());
+                for at in 0..row.len() {
+                    values.push(row.try_get(at)?.map_or(Value::Null, Value::Text));
                 }
+                is_cut = is_cut || !rows.push(&layout, &values, READ_LIMIT_BYTES);
             }
             Ok(())
         })?;
-        Ok(Read { has_more: rows.len() == limit_rows || bytes > READ_LIMIT_BYTES, rows, columns: layout.columns })
+        Ok(Read { has_more: rows.as_read().len() == limit_rows || is_cut, rows, columns: layout.columns })
     }
 
     /// Describes the difference between two lists of columns.
@@ -390,7 +389,7 @@ impl Table {
     /// Adds the name of the table to a record, if the source has a list of tables.
     pub(super) fn named(&self, mut record: OwnedRecord) -> OwnedRecord {
         if !self.key_prefix.is_empty() {
-            record.key.get_or_insert_default().splice(..0, self.key_prefix.iter().copied());
+            record.key = Some([&self.key_prefix, record.key.as_deref().unwrap_or_default()].concat());
         }
         record
     }

@@ -14,16 +14,15 @@
 //!
 //! A refresh is a copy after rows have changed outside the log. It passes all changes on, so none is lost.
 
-use std::collections::BTreeMap;
-
 use millpond_connector::Result;
 use millpond_connector::source::OwnedRecord;
 use postgres_protocol::escape::escape_identifier;
 use tokio_postgres::SimpleQueryMessage;
 use tokio_postgres::types::{ToSql, Type};
 
-use super::catalog::{Server, Table};
+use super::catalog::{Read, Server, Table};
 use super::record::{Column, Header, Kind, complete, key_texts};
+use super::rows::Rows;
 
 /// A range that inserts have grown beyond this size is read again. A range must fit into one group of the log.
 const RANGE_LIMIT_BYTES: usize = 7 << 20;
@@ -35,8 +34,7 @@ const FIRST_RANGE_ROWS: usize = 128;
 /// Rows that wait for their second mark.
 pub(super) struct Range {
     pub(super) columns: Vec<Column>,
-    /// By encoded key.
-    pub(super) rows: BTreeMap<Vec<u8>, Vec<u8>>,
+    pub(super) rows: Rows,
     /// The highest key; `None` in the last range, which has no bound.
     pub(super) end: Option<Vec<String>>,
     /// Keys above it are copied, or belong to this range.
@@ -46,22 +44,19 @@ pub(super) struct Range {
 }
 
 impl Range {
-    fn put(&mut self, key: Vec<u8>, row: Vec<u8>) {
-        self.bytes += self.row_overhead_bytes + key.len() + row.len();
-        self.rows.insert(key, row);
-    }
-
     /// Applies a change, even if the query has seen it already. All later changes of the row follow, so the result is the same.
     fn apply(&mut self, record: &OwnedRecord) -> Result<()> {
         let (header, row) = Header::split(record.value.as_deref().unwrap_or_default())?;
         let key = record.key.clone().unwrap_or_default();
-        let before = self.rows.remove(&key);
-        self.bytes -= before.as_ref().map_or(0, |row| self.row_overhead_bytes + key.len() + row.len());
-        match (header.kind, before) {
-            (Kind::Delete, _) => {}
-            (Kind::Update, Some(before)) => self.put(key, complete(row, &before)?),
-            _ => self.put(key, row.to_vec()),
-        }
+        let before = self.rows.get(&key);
+        let after = match (header.kind, before) {
+            (Kind::Delete, _) => None,
+            (Kind::Update, Some(before)) => Some(complete(row, before)?),
+            _ => Some(row.to_vec()),
+        };
+        let size = |row: Option<&[u8]>| row.map_or(0, |row| self.row_overhead_bytes + key.len() + row.len());
+        self.bytes = self.bytes + size(after.as_deref()) - size(before);
+        self.rows.set(key, after);
         Ok(())
     }
 }
@@ -89,20 +84,13 @@ impl<'a> Copy<'a> {
         let limit_rows = self.range_rows.min(self.server.source.range_rows);
         let ceiling = ceiling.map_or_else(|| self.new_ceiling(copied), |ceiling| Ok(Some(ceiling.to_vec())))?;
         let condition = format!("{} AND {}", self.table.compare(">", copied), self.up_to(ceiling.as_deref()));
-        let read = self.server.read(self.table, &condition, limit_rows)?;
-        let is_cut = read.has_more && read.rows.len() < limit_rows;
-        self.range_rows = if is_cut { read.rows.len() } else { limit_rows * 2 };
-        let end = read.rows.last().filter(|_| read.has_more).map(|(key, _)| key_texts(key)).transpose()?;
+        let Read { columns, rows, has_more } = self.server.read(self.table, &condition, limit_rows)?;
+        let count = rows.as_read().len();
+        self.range_rows = if has_more && count < limit_rows { count } else { limit_rows * 2 };
+        let end = rows.as_read().next_back().filter(|_| has_more).map(|[key, _]| key_texts(key)).transpose()?;
         let row_overhead_bytes = ROW_OVERHEAD_BYTES + self.table.key_prefix.len();
-        let range = self.range.insert(Range {
-            columns: read.columns,
-            rows: BTreeMap::new(),
-            end,
-            ceiling,
-            bytes: 0,
-            row_overhead_bytes,
-        });
-        read.rows.into_iter().for_each(|(key, row)| range.put(key, row));
+        let bytes = rows.as_read().map(|[key, row]| row_overhead_bytes + key.len() + row.len()).sum();
+        self.range = Some(Range { columns, rows, end, ceiling, bytes, row_overhead_bytes });
         Ok(())
     }
 

@@ -5,7 +5,7 @@
 //! - `catalog` describes and checks a table, `publication` publishes it, and `slot` decides where reading continues
 //! - `survey` notices what the log does not show
 //! - `capture` turns messages into records, and `group` stores them with their `position`
-//! - `copy` reads the rows that existed before the slot
+//! - `copy` reads the `rows` that existed before the slot
 //! - `record` is the stored form of a change, `any_change` and `change` the decoded ones, and `text` converts its values
 
 mod any_change;
@@ -23,6 +23,7 @@ mod pgoutput;
 mod position;
 mod publication;
 mod record;
+mod rows;
 mod slot;
 mod survey;
 pub(crate) mod text;

@@ -161,10 +161,14 @@ impl Layout {
     /// Encodes some values of a row. `values` must have one for each column.
     pub(super) fn encode(&self, indices: &[usize], values: &[Value<'_>]) -> Vec<u8> {
         let mut out = Vec::with_capacity(indices.len() * 48);
-        for &at in indices {
-            Field { name: &self.columns[at].name, type_id: self.types[at], value: values[at] }.write(&mut out);
-        }
+        self.write(indices, values, &mut out);
         out
+    }
+
+    pub(super) fn write(&self, indices: &[usize], values: &[Value<'_>], out: &mut Vec<u8>) {
+        for &at in indices {
+            Field { name: &self.columns[at].name, type_id: self.types[at], value: values[at] }.write(out);
+        }
     }
 }
 

@@ -317,7 +317,7 @@ impl Capture<'_> {
             let Some(range) = self.group.copies[at].range.take() else { continue };
             self.note_columns(at, range.columns)?;
             let header = self.header(at, Kind::Copied);
-            range.rows.into_iter().try_for_each(|(key, row)| self.group.add(at, header.record(key, &row)))?;
+            range.rows.present().try_for_each(|[key, row]| self.group.add(at, header.record(key.to_vec(), row)))?;
             if range.end.is_none() {
                 let is_first = std::mem::take(&mut self.group.position.tables[at].readers.is_first_copy);
                 let body = if is_first { FIRST_COPY } else { &[] };

@@ -22,7 +22,8 @@ impl Capture<'_> {
         let table = &self.tables[at];
         self.server.wait_until_visible(&[self.transaction.xid])?;
         let condition = table.compare("=", &key_texts(key)?);
-        let Some((_, present)) = self.server.read(table, &condition, 1)?.rows.pop() else { return Ok(row) };
+        let read = self.server.read(table, &condition, 1)?;
+        let Some([_, present]) = read.rows.as_read().next() else { return Ok(row) };
         // If this is a later version of the row, the source only reads further ahead than it must.
         let sql = format!("SELECT xmin::text::oid FROM {} WHERE {condition}", table.rows);
         let writer = self.server.query(&format!("cannot read table {}", table.name), &sql)?.pop();
@@ -47,7 +48,7 @@ impl Capture<'_> {
             table.label
         );
         self.handle.incidents().note(Incident::MovedRowValue, 1, detail);
-        complete(&row, &present)
+        complete(&row, present)
     }
 
     /// Returns whether a row leaves this key by the commit of `writer`, or `None` if the log cannot be read that far.
