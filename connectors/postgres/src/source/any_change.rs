@@ -21,13 +21,12 @@ use super::text::Leniency;
 /// }
 /// ```
 #[derive(Clone)]
-pub struct AnyChange(Arc<Encoded>);
-
-struct Encoded {
+pub struct AnyChange {
     tables: Arc<[String]>,
-    table: String,
-    key: Vec<u8>,
-    value: Vec<u8>,
+    /// The name of its table, its key and its value.
+    bytes: Arc<[u8]>,
+    /// Where the first two end.
+    ends: [usize; 2],
     fed_ms: u64,
     leniency: Leniency,
 }
@@ -35,17 +34,19 @@ struct Encoded {
 impl AnyChange {
     /// Returns the name of the table, as the source was given it.
     pub fn table(&self) -> &str {
-        &self.0.table
+        str::from_utf8(&self.bytes[..self.ends[0]]).expect("it was copied from a text")
     }
 
+    /// Returns its key and its value.
     pub(super) fn encoded(&self) -> (&[u8], &[u8]) {
-        (&self.0.key, &self.0.value)
+        (&self.bytes[self.ends[0]..self.ends[1]], &self.bytes[self.ends[1]..])
     }
 
     /// Returns the change with unconverted values, for bindings. A row with an omitted value is a partial one.
     pub fn raw(&self) -> Result<Change<Columns>> {
         let unreadable = |error| Error::new(ErrorKind::Program, format!("a change of table {}: {error}", self.table()));
-        change::decode_raw(&self.0.key, &self.0.value).map_err(unreadable)
+        let (key, value) = self.encoded();
+        change::decode_raw(key, value).map_err(unreadable)
     }
 
     /// Decodes a change of this table. Returns `None` for a change of another one.
@@ -54,8 +55,8 @@ impl AnyChange {
     /// [`Configuration`](ErrorKind::Configuration) if the source has no such table, and [`Program`](ErrorKind::Program) if the
     /// row is not an `R`.
     pub fn of<R: DeserializeOwned>(&self, table: &str) -> Result<Option<Change<R>>> {
-        let Encoded { tables, table: own, key, value, fed_ms, leniency } = &*self.0;
-        if own == table {
+        let (AnyChange { tables, fed_ms, leniency, .. }, (key, value)) = (self, self.encoded());
+        if self.table() == table {
             let unfit = |error: BoxError| {
                 let kind = if error.is::<WrongSetting>() { ErrorKind::Configuration } else { ErrorKind::Program };
                 Error::new(kind, format!("a row of table {table} does not fit: {error}"))
@@ -90,14 +91,13 @@ pub(super) fn decode(record: &RecordRef<'_>, tables: &Arc<[String]>, is_list: bo
     } else {
         split_table(key)?
     };
-    Ok(AnyChange(Arc::new(Encoded {
+    Ok(AnyChange {
         tables: tables.clone(),
-        table: table.into(),
-        key: key.into(),
-        value: value.into(),
+        bytes: [table.as_bytes(), key, value].concat().into(),
+        ends: [table.len(), table.len() + key.len()],
         fed_ms: change::fed_ms(record),
         leniency: Leniency::of(record.legacy()),
-    })))
+    })
 }
 
 #[cfg(test)]
