@@ -155,22 +155,21 @@ impl Waiting {
 
 /// Moves all removals to the front, where one statement takes them and frees their unique values. Drops the rows that they would remove.
 fn removals_first(copies: Vec<Rows>, places_of_key: impl Fn(&Target) -> Option<Vec<usize>>) -> Vec<Rows> {
-    let (mut removed, mut kept) = (HashSet::new(), Vec::new());
+    let (mut removed, mut kept, mut key) = (HashSet::new(), Vec::new(), Vec::new());
     for (target, rows) in copies.iter().rev() {
         let places = places_of_key(target).unwrap_or_default();
         for row in rows.split_inclusive(|byte| *byte == b'\n').rev() {
-            let key =
-                Vec::from_iter(places.iter().map(|at| row[..row.len() - 1].split(|byte| *byte == b'\t').nth(*at)));
+            key.clear();
+            key.extend(places.iter().map(|at| row[..row.len() - 1].split(|byte| *byte == b'\t').nth(*at)));
             if !removed.contains(&key) {
                 kept.push((target, row));
-                removed.extend(target.is_removal.then_some(key));
+                removed.extend(target.is_removal.then(|| key.clone()));
             }
         }
     }
     kept.reverse();
     kept.sort_by_key(|(target, _)| !target.is_removal);
-    let join =
-        |rows: &[(&Target, &[u8])]| (rows[0].0.clone(), rows.iter().flat_map(|(_, row)| *row).copied().collect());
+    let join = |rows: &[(&Target, &[u8])]| (rows[0].0.clone(), Vec::from_iter(rows.iter().map(|row| row.1)).concat());
     kept.chunk_by(|(one, _), (other, _)| one == other).map(join).collect()
 }
 
