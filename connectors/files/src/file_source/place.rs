@@ -71,9 +71,8 @@ impl Place {
         if let Some(files) = &self.local {
             let beside = |name| files.files_in(&files.base().join(name), |_| true);
             if self.has_columns {
-                self.refuse_table(
-                    &[TABLE_LOGS.map(beside).concat(), ["metadata", "../metadata"].map(beside).concat()].concat(),
-                )?;
+                let folders = TABLE_LOGS.into_iter().chain(["metadata", "../metadata"]);
+                self.refuse_table(&Vec::from_iter(folders.flat_map(beside)))?;
             }
             return files.walk(wants, self.filter.is_none());
         }
