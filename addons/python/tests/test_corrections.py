@@ -192,6 +192,8 @@ def test_acknowledged_pushes_survive_the_correction_of_a_file(folder):
 @pytest.mark.parametrize("is_running", [True, False], ids=["running", "stopped"])
 def test_a_rotated_log_keeps_its_header_until_it_has_a_new_one(folder, new, move, is_running):
     def rotate():
+        # Batches do not wait for a slow listing, and the pattern does not match the rotated file.
+        until("the first row", folder.output)
         move(folder.file, folder.file.with_name("a.csv.1"))
         folder.file.write_text("")
 
