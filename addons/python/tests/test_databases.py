@@ -120,6 +120,31 @@ def test_single_mirrors_with_dicts_copy_the_same_schema(shop, target, tmp_path):
             wait(running, "the copy", lambda: rows(target, *TABLES) == rows(shop, *TABLES))
 
 
+def test_a_lake_takes_a_transaction_that_is_larger_than_its_buffers(shop, target, tmp_path):
+    psql(shop, "CREATE TABLE a (id int PRIMARY KEY, version int, note text); CREATE TABLE b (LIKE a INCLUDING ALL)")
+    psql(shop, "INSERT INTO a VALUES (0, 0, ''); INSERT INTO b TABLE a")
+    app = context(tmp_path, memory_bytes=64 << 20)
+    tables = app.tables("shop", mp.PostgresSource(shop, schema="public"))
+    tables.mirror("lake", mp.DeltaSink(tmp_path / "lake", commit_interval=3600))
+    tables.mirror("copy", mp.PostgresSink(target, "public"))
+    fill = "INSERT INTO {} SELECT n, 1, repeat(md5(n::text), 50) FROM generate_series(1, 4000) n;".format
+    large = (
+        fill("a") + fill("b") + "UPDATE a SET version = 2; DELETE FROM b WHERE id % 3 = 0; UPDATE b SET version = 3 WHERE id < 9"
+    )
+    summary = "SELECT count(*) || ' ' || sum(version) || ' ' || sum(length(note)) AS text FROM {}".format
+
+    def summaries(connection):
+        return [psql(connection, summary(table)) for table in "ab"]
+
+    with app.start() as running:
+        for change in ["SELECT 1", large, "ALTER TABLE b ADD extra int; UPDATE b SET extra = 7, version = 4 WHERE id = 1"]:
+            psql(shop, change)
+            wait(running, change, lambda: summaries(target) == summaries(shop))
+    in_lake = {table: f"delta_scan('{tmp_path}/lake/{table}')" for table in "ab"}
+    assert [[read(f"({summary(table)})")[0]["text"]] for table in in_lake.values()] == summaries(shop)
+    assert read(f"(SELECT id, extra FROM {in_lake['b']} WHERE extra > 0)") == [{"id": 1, "extra": 7}]
+
+
 def test_iceberg_gets_the_types_of_the_source(shop, tmp_path):
     psql(shop, "CREATE TABLE t (id int PRIMARY KEY, price numeric(6, 2), at timestamptz, days date[], ratio numeric)")
     psql(shop, "INSERT INTO t VALUES (1, 1.5, '2026-03-14 09:30Z', '{2026-01-02}', 0.10), (2, NULL, NULL, NULL, NULL)")
