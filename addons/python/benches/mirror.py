@@ -154,67 +154,71 @@ def compare(options: argparse.Namespace) -> None:
             print(f"{part}: {side} takes {ratio:.2f} of Millpond's time,", *(f"{run[side][at]:.1f} s" for run in runs))
 
 
+class DeltaLog:
+    def __init__(self, table: Path) -> None:
+        self.table, self.version = table, 0
+
+    def shows(self, status: str) -> bool:
+        """Looks for a status in the statistics of the commits that it has not read yet."""
+        while (entry := self.table / f"_delta_log/{self.version:020}.json").exists():
+            self.version += 1
+            if f'\\"{status}\\"' in entry.read_text():
+                return True
+        return False
+
+
 def into_delta(rows: int, commits: int) -> None:
     with server() as create, tempfile.TemporaryDirectory() as place:
         source, table = create("shop"), Path(place, "lake/orders")
         shop = connect(source)
         shop.execute(f"SET synchronous_commit = on; {SCHEMA}; {ORDERS}(1, {rows}) n; SELECT setseed(0)")
         shop.execute(f"UPDATE orders SET status = 'the last' WHERE id = {rows}")
-        version = 0
-
-        def shows(status: str) -> bool:
-            """Looks for a status in the statistics of the log."""
-            nonlocal version
-            while (entry := table / f"_delta_log/{version:020}.json").exists():
-                version += 1
-                if f'\\"{status}\\"' in entry.read_text():
-                    return True
-            return False
+        log = DeltaLog(table)
 
         def change(number: int) -> None:
             ids = f"ARRAY(SELECT 1 + floor(random() * {rows})::bigint FROM generate_series(1, 10))"
             shop.execute(f"UPDATE orders SET status = 'z{number:06}' WHERE id = ANY ({ids})")
-            until(lambda: shows(f"z{number:06}"), 0.002)
+            until(lambda: log.shows(f"z{number:06}"), 0.002)
 
         def size(pattern: str) -> int:
             return sum(path.stat().st_size for path in table.glob(pattern))
 
         with millpond(place, source, f"{place}/lake"):
-            until(lambda: shows("the last"))
+            until(lambda: log.shows("the last"))
             patterns, began = ["*.parquet", "**/*.bin", "_delta_log/*"], time.monotonic()
             before = [size(pattern) for pattern in patterns]
             for number in range(commits):
                 change(number)
             took = (time.monotonic() - began) / commits
-        data, vectors, log = ((size(pattern) - old) / commits / 1024 for pattern, old in zip(patterns, before, strict=True))
+        data, vectors, entries = ((size(pattern) - old) / commits / 1024 for pattern, old in zip(patterns, before, strict=True))
         print(
-            f"{rows} rows, {before[0] >> 20} MiB: {data + vectors + log:.0f} KiB and {took * 1000:.0f} ms for each commit",
+            f"{rows} rows, {before[0] >> 20} MiB: {data + vectors + entries:.0f} KiB and {took * 1000:.0f} ms for each commit",
             end=" ",
         )
-        print(f"({data:.0f} KiB of data, {vectors:.0f} of vectors, {log:.0f} of log)")
+        print(f"({data:.0f} KiB of data, {vectors:.0f} of vectors, {entries:.0f} of log)")
 
 
-def large_update(memory_mib: int) -> None:
+def large_update(memory_mib: int, into: str) -> None:
     with server() as create, tempfile.TemporaryDirectory() as place:
         source, target, rows = create("shop"), create("copy"), 10 * 1024 * memory_mib
-        shop, copy = connect(source), connect(target)
+        shop, copy, log = connect(source), connect(target), DeltaLog(Path(place, "lake/orders"))
         copy.execute(SCHEMA)
         shop.execute(f"{SCHEMA}; {ORDERS}(1, 1) n")
-        with millpond(place, source, target, memory_mib) as process:
+        with millpond(place, source, target if into == "Postgres" else f"{place}/lake", memory_mib) as process:
 
-            def peak_mib() -> int:
+            def peak_mib_at(status: str) -> int:
+                until(lambda: has_order(copy, f"id = 1 AND status = '{status}'") or log.shows(status))
                 return int(re.findall(r"VmHWM:\s*(\d+)", Path(f"/proc/{process}/status").read_text())[0]) // 1024
 
-            until(lambda: has_order(copy, "id = 1"))
-            idle = peak_mib()
-            shop.execute(f"{ORDERS}(2, {rows}) n")
-            until(lambda: has_order(copy, f"id = {rows}"))
+            idle = peak_mib_at("new")
+            shop.execute(f"{ORDERS}(2, {rows}) n; UPDATE orders SET status = 'open' WHERE id = 1")
+            inserted = peak_mib_at("open") - idle
             shop.execute("UPDATE orders SET status = 'paid', note = repeat(note, 32)")
             began = time.monotonic()
-            until(lambda: has_order(copy, "id = 1 AND status = 'paid'"))
-            took = time.monotonic() - began
+            updated, took = peak_mib_at("paid") - idle, time.monotonic() - began
             assert not has_order(copy, "status <> 'paid'"), "a reader has seen a part of the transaction"
-            print(f"an UPDATE of {10 * memory_mib} MiB takes {took:.0f} s and {peak_mib() - idle} of {memory_mib} MiB")
+        print(f"into {into}, an UPDATE of {10 * memory_mib} MiB takes {took:.0f} s and {updated} of {memory_mib} MiB", end=" ")
+        print(f"({inserted} MiB for the INSERT before it)")
 
 
 def main() -> None:
@@ -226,14 +230,15 @@ def main() -> None:
     parser.add_argument("--delta-rows", type=int, nargs="+", default=[200_000, 2_000_000])
     parser.add_argument("--commits", type=int, default=4000, help="each changes ten rows")
     parser.add_argument("--memory", type=int, default=128, help="in MiB")
+    parser.add_argument("--into", nargs="+", choices=["Postgres", "Delta"], default=["Postgres", "Delta"], help="for `memory`")
     options = parser.parse_args()
     parts = options.parts or ["postgres", "delta", "memory"]
     if "postgres" in parts:
         compare(options)
     for rows in options.delta_rows if "delta" in parts else []:
         into_delta(rows, options.commits)
-    if "memory" in parts:
-        large_update(options.memory)
+    for into in options.into if "memory" in parts else []:
+        large_update(options.memory, into)
 
 
 if sys.argv[1:2] == ["--pipeline"]:
