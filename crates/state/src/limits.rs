@@ -33,6 +33,11 @@ impl StateStore {
         self.inner.shared.set_limit(options.decoded_limit_bytes());
     }
 
+    /// Sets whether the tables use only half of their limit. It applies until it is reset.
+    pub fn halve_memory(&self, is_halved: bool) {
+        self.inner.shared.is_halved.store(is_halved, Ordering::Relaxed);
+    }
+
     /// Estimates how long a thread would take to read the keys that have been changed since the last call and were not read
     /// from the database, because they were in memory or new. After a restart, the same changes would need these reads.
     ///

@@ -36,6 +36,8 @@ pub(crate) struct Shared {
     pub(crate) spilled: AtomicU64,
     /// Whether changes stay in memory whatever their size; see [`hold_changes`](Self::hold_changes).
     holding: AtomicBool,
+    /// Whether only half of the limit may be used.
+    pub(crate) is_halved: AtomicBool,
     /// Whether the warning about the exceeded limit was logged.
     excess_said: AtomicBool,
     /// Numbers of keys that tasks have changed, read from the database, and known to be new, since they were last asked for.
@@ -79,6 +81,7 @@ impl Shared {
             written: AtomicU64::new(0),
             spilled: AtomicU64::new(0),
             holding: AtomicBool::new(false),
+            is_halved: AtomicBool::new(false),
             excess_said: AtomicBool::new(false),
             changed_keys: AtomicU64::new(0),
             read_keys: AtomicU64::new(0),
@@ -96,7 +99,7 @@ impl Shared {
 
     /// Returns what tables and changes may use.
     pub(crate) fn limit_bytes(&self) -> u64 {
-        let limit_bytes = self.limit_bytes.load(Ordering::Relaxed);
+        let limit_bytes = self.limit_bytes.load(Ordering::Relaxed) >> u8::from(self.is_halved.load(Ordering::Relaxed));
         limit_bytes.saturating_sub(self.index_bytes.load(Ordering::Relaxed)).max(limit_bytes / 8)
     }
 

@@ -75,18 +75,23 @@ impl BatchRunner {
         let withheld = |empty: &Input| Arc::new(Withheld(empty.clone())) as Input;
         let mut inputs = Vec::from_iter(job.empty.iter().map(withheld));
         inputs[source.number] = job.inputs[source.number].clone();
-        for number in 0..count {
+        // A batch that is far larger than a usual one replaces the state in memory many times, and the allocator then keeps about as much
+        // again. A cache is of little use to it.
+        job.store.halve_memory(job.has_database && count as u64 > 2 * GROWTH);
+        let computed = (0..count).try_for_each(|number| {
             let (is_last, partitions) = (number + 1 == count, number * partitions..(number + 1) * partitions);
             self.outside.occasion().piece = Some(Piece { source: source.number, number, partitions, is_last });
             if is_last {
-                break;
+                return Ok(());
             }
             self.compute_one(batch, inputs.clone(), Some(0), outputs, None)?;
             if job.has_database && job.store.over_limit() {
                 let threads = self.executor.pool.threads();
                 job.store.write_ahead(batch.as_ms(), &|count, work| on_threads(threads, count, work))?;
             }
-        }
-        Ok(())
+            Ok(())
+        });
+        job.store.halve_memory(false);
+        computed
     }
 }
