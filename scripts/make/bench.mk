@@ -30,6 +30,11 @@ mirror: setup-postgres ## a mirror beside Postgres's subscriber, into Delta, and
 		"$$target/mirror/bin/pip" install --quiet --force-reinstall "psycopg[binary]" "$$target"/wheels/*.whl && \
 		"$$target/mirror/bin/python" addons/python/benches/mirror.py $(ARGS)
 
+mirror-rust: setup-prebuilt+postgres ## the same with a pipeline in Rust
+	$(CARGO) build --release -p millpond-benches --features delta --bin bench-mirror
+	target=$${CARGO_TARGET_DIR:-target} && python3 -m venv "$$target/mirror" && "$$target/mirror/bin/pip" install --quiet "psycopg[binary]" && \
+		MIRROR_PROGRAM="$$target/release/bench-mirror" "$$target/mirror/bin/python" addons/python/benches/mirror.py $(ARGS)
+
 graph: setup-prebuilt+reference ## graph algorithms beside networkx
 	program=$$($(CARGO) test --release -p millpond-graph --features millpond/rocksdb --test graph --no-run --message-format json-render-diagnostics | \
 		grep -o '"executable":"[^"]*' | cut -d '"' -f 4) && scripts/python addons/graph/reference/speed.py "$$program"

@@ -19,7 +19,7 @@ from pathlib import Path
 from typing import Any
 
 # The checks of types run without these packages.
-mp, psycopg = import_module("millpond"), import_module("psycopg")
+psycopg = import_module("psycopg")
 LIMIT_SECONDS = 900
 SETTINGS = "wal_level=logical shared_buffers=512MB max_wal_size=8GB wal_retrieve_retry_interval=100ms autovacuum=off"
 SCHEMA = """CREATE TABLE customers (id bigint PRIMARY KEY, name text, since date);
@@ -79,8 +79,9 @@ def has_order(target: Any, where: str) -> bool:
 
 @contextmanager
 def millpond(place: str, source: str, target: str, memory_mib: int = 0) -> Iterator[int]:
-    """Runs `pipeline` in another process, and yields its id."""
-    with subprocess.Popen([sys.executable, __file__, "--pipeline", place, source, target, str(memory_mib)]) as process:
+    """Runs `pipeline` in another process, or the program in MIRROR_PROGRAM, and yields its id."""
+    program = [path] if (path := os.environ.get("MIRROR_PROGRAM")) else [sys.executable, __file__, "--pipeline"]
+    with subprocess.Popen([*program, place, source, target, str(memory_mib)]) as process:
         try:
             yield process.pid
         finally:
@@ -88,6 +89,7 @@ def millpond(place: str, source: str, target: str, memory_mib: int = 0) -> Itera
 
 
 def pipeline(place: str, source: str, target: str, memory_mib: str) -> None:
+    mp = import_module("millpond")
     options: dict[str, Any] = {"memory_bytes": int(memory_mib) << 20} if int(memory_mib) else {}
     if target.startswith("postgres:"):
         sink = mp.PostgresSink(target, "public")
