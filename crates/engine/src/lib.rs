@@ -106,7 +106,7 @@ pub mod extend {
     pub use crate::operators::calls::replies::RepliesByHand;
     pub use crate::operators::entity::builder::InterpretedEntities;
     pub use crate::operators::event_time::EventPieces;
-    pub use crate::operators::event_time::join::EventKeyForms;
+    pub use crate::operators::event_time::join::{EventKeyForms, EventPartners};
     pub use crate::operators::event_time::screened::EventScreened;
     pub use crate::operators::event_time::shuffle::EventKeepingKeys;
     pub use crate::operators::event_time::wiring::EventKeyTexts;

@@ -46,7 +46,7 @@ impl<'g, K: Key, V: Value> EventStream<'g, (K, V)> {
         before: Duration,
         after: Duration,
     ) -> EventStream<'g, (K, (V, W))> {
-        let pairs = self.pairs(name, right, before, after, false);
+        let pairs = self.pairs(name, right, Join::new(before, after, false));
         let scope = pairs.records.scope.clone();
         pairs.convert(|pairs| {
             let pairs = pairs.flat_map(|(key, (left, right))| right.map(|right| (key, (left, right))));
@@ -72,21 +72,18 @@ impl<'g, K: Key, V: Value> EventStream<'g, (K, V)> {
         before: Duration,
         after: Duration,
     ) -> EventStream<'g, (K, (V, Option<W>))> {
-        self.pairs(name, right, before, after, true)
+        self.pairs(name, right, Join::new(before, after, true))
     }
 
     fn pairs<W: Value>(
         self,
         name: &str,
         right: EventStream<'g, (K, W)>,
-        before: Duration,
-        after: Duration,
-        is_left: bool,
+        rules: Join<V, W>,
     ) -> EventStream<'g, (K, (V, Option<W>))> {
         let left = self.map_values(Side::Left);
         let right = right.map_values(Side::Right);
-        let rules = Join { before_ms: ms(before), after_ms: ms(after), is_left };
-        let held_ms = if is_left { rules.after_ms } else { 0 };
+        let held_ms = if rules.is_left { rules.after_ms } else { 0 };
         left.union(right).keyed(name, rules, held_ms)
     }
 }
@@ -105,11 +102,42 @@ impl<'g, K: Key, V: Value> EventStream<'g, (K, V)> {
     }
 }
 
-struct Join {
+/// Methods of `EventStream` for extensions.
+#[easy_ext::ext(EventPartners)]
+impl<'g, K: Key, V: Value> EventStream<'g, (K, V)> {
+    /// Like [`left_join_between`](EventStream::left_join_between), where only a record that passes `test` is a partner. With
+    /// `is_once`, a record comes out with its first partner only.
+    pub fn left_join_if<W: Value>(
+        self,
+        name: &str,
+        right: EventStream<'g, (K, W)>,
+        [before, after]: [Duration; 2],
+        is_once: bool,
+        test: impl Fn(&V, &W) -> bool + Send + Sync + 'static,
+    ) -> EventStream<'g, (K, (V, Option<W>))> {
+        self.pairs(name, right, Join { is_once, test: Some(Box::new(test)), ..Join::new(before, after, true) })
+    }
+}
+
+type Test<V, W> = Box<dyn Fn(&V, &W) -> bool + Send + Sync>;
+
+struct Join<V, W> {
     before_ms: u64,
     after_ms: u64,
     /// Records of the left side without a partner are put out too.
     is_left: bool,
+    is_once: bool,
+    test: Option<Test<V, W>>,
+}
+
+impl<V, W> Join<V, W> {
+    fn new(before: Duration, after: Duration, is_left: bool) -> Self {
+        Join { before_ms: ms(before), after_ms: ms(after), is_left, is_once: false, test: None }
+    }
+
+    fn accepts(&self, left: &V, had_partner: bool, right: &W) -> bool {
+        !(self.is_once && had_partner) && self.test.as_ref().is_none_or(|test| test(left, right))
+    }
 }
 
 /// The records of a key that can still get a partner, by time.
@@ -126,7 +154,7 @@ impl<V, W> Default for Waiting<V, W> {
     }
 }
 
-impl<V: Value, W: Value> Rules<Side<V, W>> for Join {
+impl<V: Value, W: Value> Rules<Side<V, W>> for Join<V, W> {
     const KIND: &'static str = "event_time_join";
     type State = Waiting<V, W>;
     type Output = (V, Option<W>);
@@ -143,7 +171,7 @@ impl<V: Value, W: Value> Rules<Side<V, W>> for Join {
     }
 
     fn settings(&self) -> String {
-        let Join { before_ms, after_ms, is_left } = self;
+        let Join { before_ms, after_ms, is_left, .. } = self;
         format!(
             "a{} join from {before_ms} ms before to {after_ms} ms after",
             if *is_left { " left" } else { "n inner" }
@@ -159,23 +187,28 @@ impl<V: Value, W: Value> Rules<Side<V, W>> for Join {
         let mut right = Timeline::new(&mut state.right, &mut call.second);
         match value {
             Side::Left(value) => {
-                let (before, until_ms) = (call.out.len(), time_ms.saturating_add(self.after_ms));
-                call.out.extend((right.position(time_ms.saturating_sub(self.before_ms))..).map_while(|place| {
-                    let (at_ms, right) = right.get(place).filter(|(at_ms, _)| *at_ms <= until_ms)?;
-                    Some((time_ms.max(*at_ms), (value.clone(), Some(right.clone()))))
-                }));
-                left.add((time_ms, value, call.out.len() > before));
+                let (until_ms, mut has_partner) = (time_ms.saturating_add(self.after_ms), false);
+                for place in right.position(time_ms.saturating_sub(self.before_ms)).. {
+                    let Some((at_ms, right)) = right.get(place).filter(|(at_ms, _)| *at_ms <= until_ms) else { break };
+                    if self.accepts(&value, has_partner, right) {
+                        has_partner = true;
+                        call.out.push((time_ms.max(*at_ms), (value.clone(), Some(right.clone()))));
+                    }
+                }
+                left.add((time_ms, value, has_partner));
             }
             Side::Right(value) => {
                 let until_ms = time_ms.saturating_add(self.before_ms);
-                call.out.extend((left.position(time_ms.saturating_sub(self.after_ms))..).map_while(|place| {
-                    let (at_ms, partner, had_partner) =
-                        left.get(place).filter(|(at_ms, ..)| *at_ms <= until_ms)?.clone();
-                    if !had_partner {
-                        left.get_mut(place)?.2 = true;
+                for place in left.position(time_ms.saturating_sub(self.after_ms)).. {
+                    let found = left.get(place).filter(|(at_ms, ..)| *at_ms <= until_ms);
+                    let Some(&(at_ms, ref partner, had_partner)) = found else { break };
+                    if self.accepts(partner, had_partner, &value) {
+                        call.out.push((time_ms.max(at_ms), (partner.clone(), Some(value.clone()))));
+                        if !had_partner && let Some((.., has_partner)) = left.get_mut(place) {
+                            *has_partner = true;
+                        }
                     }
-                    Some((time_ms.max(at_ms), (partner, Some(value.clone()))))
-                }));
+                }
                 right.add((time_ms, value));
             }
         }
