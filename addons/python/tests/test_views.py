@@ -388,3 +388,16 @@ def test_a_union_cannot_give_a_branch_the_table_of_its_neighbour(pond, outer):
     test.tick().stop_gracefully().build = program("abb")
     with pytest.raises(mp.ConfigurationError, match=r"`v.sql-[\w-]+` has the rows of the tables .* Give the view a new name"):
         test.tick()
+
+
+def test_a_view_with_running_figures_keeps_its_event_time_for_a_window(pond):
+    sale = make_dataclass("Sale", [("ms", int), ("cents", int)])
+
+    def build(app):
+        sales = source(app, "sales").with_columns(sale).event_time("time", lambda one: one.ms, out_of_orderness=100)
+        totals = app.sql("totals", "select ms, sum(cents) over (order by ms) as cents from sales", sale, sales=sales).events()
+        query = "select max(cents) from tumble(totals, ms, interval '1 minute') group by window_start"
+        collect(app.sql("highest", query, int, totals=totals).stream())
+
+    test = pond(build).feed("sales", [sale(70_000, 4), sale(20_000, 2)]).tick().crash()
+    assert sorted(test.feed("sales", [sale(10_000, 1), sale(500_000, 0)]).tick(2).output("out")) == [3, 7]

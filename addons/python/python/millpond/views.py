@@ -6,12 +6,13 @@ from typing import Any
 from millpond import _sql
 from millpond._plan import Node, Plan
 from millpond._stream import Stream
+from millpond.events import EventStream
 from millpond.streams import DStream
 from millpond.tables import Table
 
 
 class View[T]:
-    """The result of `StreamingContext.sql`. It runs once you take it as a `table`, as a `stream` or `weighted`."""
+    """The result of `StreamingContext.sql`. It runs once you take it as a `table`, as a `stream`, as `events` or `weighted`."""
 
     def __init__(self, plan: Plan, name: str, query: str, row_type: object, inputs: Mapping[str, Stream]) -> None:
         if not inputs or not all(isinstance(one, Stream) for one in inputs.values()):
@@ -46,6 +47,12 @@ class View[T]:
     def stream(self) -> DStream[T]:
         """Returns each row once, if rows never change or leave. That holds for filters and inner joins of streams, and for windows."""
         return DStream(self._plan, self._add("stream", name=self._name))
+
+    def events(self) -> EventStream[T]:
+        """Like `stream`, with the event time of each row, so that windows and other views by time can follow."""
+        node = self._add("events", name=self._name)
+        node.has_event_time = True
+        return EventStream(self._plan, node)
 
     def weighted(self) -> DStream[tuple[T, int]]:
         """Returns the changes of each batch: a row, and how many copies of it have come. For a row that has left, that is negative."""

@@ -100,6 +100,7 @@ fn view<'g>(
         "table" => Stream::Table(Rc::new(
             view.table(output.fields.clone(), move |rows| output.records(&rows)?.iter().map(keys::split).collect())?,
         )),
+        "events" => Stream::Events(view.events(move |rows| output.records(&rows))?),
         "stream" => {
             Stream::Records(view.stream()?.try_map(move |rows| output.records(&rows)).flat_map(|records| records))
         }

@@ -142,6 +142,13 @@ impl<'g> Edge<'g> {
         }
     }
 
+    pub(super) fn named(self, name: &str, description: &str) -> Self {
+        match self {
+            Edge::Plain(chunks) => Edge::Plain(chunks.named(name, description)),
+            Edge::Timed(events) => Edge::Timed(events.named(name, description)),
+        }
+    }
+
     pub(super) fn union(self, other: Self) -> Self {
         match (self, other) {
             (Edge::Timed(one), Edge::Timed(other)) => Edge::Timed(one.union(other)),
@@ -156,18 +163,23 @@ impl<'g> Edge<'g> {
         })
     }
 
-    /// Returns `None` if the rows have no event time.
-    pub(super) fn keyed_events(self, split: Split) -> Option<EventStream<'g, (Row, Row)>> {
+    /// Returns `None` if the rows have no event time. `convert` returns one record for each row, with its weight.
+    pub(super) fn events<T: Send + 'static>(
+        self,
+        convert: impl Fn(Chunk) -> Result<Vec<(T, i64)>> + Send + Sync + 'static,
+    ) -> Option<EventStream<'g, T>> {
         let Edge::Timed(events) = self else { return None };
         let by_event = events.try_map_chunks(for_some(move |events| {
-            let mut by_event = vec![Vec::new(); events.len()];
-            split
-                .apply(together(&events)?)?
-                .into_iter()
-                .for_each(|(key, (row, at))| by_event[at as usize].push((key, row)));
+            let mut by_event = Vec::from_iter(events.iter().map(|_| Vec::new()));
+            convert(together(&events)?)?.into_iter().for_each(|(record, at)| by_event[at as usize].push(record));
             Ok(by_event)
         }));
-        Some(by_event.flat_map(|rows| rows))
+        Some(by_event.flat_map(|records| records))
+    }
+
+    /// Returns `None` if the rows have no event time.
+    pub(super) fn keyed_events(self, split: Split) -> Option<EventStream<'g, (Row, Row)>> {
+        self.events(move |chunk| Ok(split.apply(chunk)?.into_iter().map(|(key, (row, at))| ((key, row), at)).collect()))
     }
 }
 

@@ -87,7 +87,7 @@ impl<'g> Views<'g> {
         Ok(self.stream_as(name, input.schema(), stream, move |records| to_batch(&input, &records)))
     }
 
-    /// Adds a stream with event time, which `tumble`, `hop` and `session` can divide into windows.
+    /// Adds a stream with event time, which can have windows, running figures and joins by time.
     ///
     /// # Errors
     /// Like [`stream`](Self::stream).
@@ -232,13 +232,16 @@ impl<'g> Views<'g> {
             checks::constants(&plan)?;
             Ok((translate(&declared, &plan)?, plan.schema().clone()))
         });
-        let ((node, ids, columns), names) = planned.map_err(refused)?;
+        let ((node, ids, order, columns), names) = planned.map_err(refused)?;
         let reads = |at| node.count(&|step| matches!(step, Step::Scan { input, .. } if *input == at));
         let inputs = Vec::from_iter((0..).zip(inputs).map(|(at, input)| vec![input; reads(at)]));
         let reads_streams = inputs.iter().flatten().any(|(_, facts)| facts.only_appends);
         let mut lowering =
             Lowering { view: name, columns: &columns, inputs, states: Vec::new(), read: Default::default() };
-        let flow = lowering.select(&node, &ids).map_err(refused)?;
+        // A further column would change what these steps have stored.
+        let stores = |step: &Step| matches!(step, Step::Aggregate(_) | Step::Join(_) | Step::Top(_) | Step::Window(_));
+        let hidden = order.iter().map(|(id, _)| *id).filter(|id| !ids.contains(id) && node.count(&stores) == 0);
+        let flow = lowering.select(&node, &Vec::from_iter(ids.iter().copied().chain(hidden))).map_err(refused)?;
         let fields =
             ids.iter().zip(names.fields()).map(|(id, field)| (**columns.field(*id)).clone().with_name(field.name()));
         let (schema, states) = (Arc::new(Schema::new(Vec::from_iter(fields))), lowering.states);
@@ -247,6 +250,7 @@ impl<'g> Views<'g> {
             key: node.key_among(&ids, &columns),
             schema,
             flow,
+            order,
             node,
             read: lowering.read,
             columns,

@@ -8,6 +8,7 @@ use std::sync::Arc;
 use datafusion::arrow::array::{ArrayRef, NullArray, RecordBatch};
 use datafusion::arrow::datatypes::SchemaRef;
 use datafusion::common::exec_err;
+use millpond::event::EventStream;
 use millpond::extend::incidents::Incident;
 use millpond::extend::incidents::Incidents;
 use millpond::rdd::{Key, Value};
@@ -17,11 +18,12 @@ use serde::de::DeserializeOwned;
 use super::arrays;
 use super::edge::{Chunk, Edge, Split};
 use super::keys::counted;
-use super::lower::{Flow, or_fail};
+use super::lower::{Flow, Lowering, or_fail};
 use super::plan::Node;
 use super::plan::columns::{Columns, Id, digest};
+use super::plan::translate::Order;
 use super::row::{self, Change, Row, VERSION};
-use crate::engine::{CHUNK_ROWS, failed, refused};
+use crate::engine::{CHUNK_ROWS, external, failed, refused};
 use crate::records::{Input, Mapping};
 use millpond::extend::DerivedTable;
 use millpond::extend::Retractions;
@@ -103,6 +105,14 @@ impl<'g, T: DeserializeOwned + Send + 'static> View<'g, T> {
             .flat_map(|records| records))
     }
 
+    /// Like [`stream`](Self::stream), with the event time of each row, so that windows and other views by time can follow.
+    ///
+    /// # Errors
+    /// [`Configuration`](millpond::ErrorKind::Configuration) if rows can change, or have no event time.
+    pub fn events(self) -> Result<EventStream<'g, T>> {
+        self.untyped.events(move |rows| self.mapping.to_records::<T>(&[rows]))
+    }
+
     /// Returns the changes of each batch: a row, and how many copies of it have come. For a row that has left, that is negative.
     ///
     /// # Errors
@@ -113,6 +123,12 @@ impl<'g, T: DeserializeOwned + Send + 'static> View<'g, T> {
         };
         Ok(self.untyped.weighted()?.try_map(changes).flat_map(|changes| changes))
     }
+}
+
+/// Returns the columns of the result, with their names.
+fn renamed(schema: &SchemaRef, Chunk { rows, weights }: Chunk) -> datafusion::error::Result<Chunk> {
+    let columns = rows.columns()[..schema.fields().len()].to_vec();
+    Ok(Chunk { rows: arrays::batch(schema, columns, weights.len())?, weights })
 }
 
 /// The key of a total is one column for `()`.
@@ -128,7 +144,9 @@ pub struct UntypedView<'g> {
     pub(super) name: String,
     pub(super) schema: SchemaRef,
     pub(super) key: Option<Vec<usize>>,
+    /// Columns that only `order` needs follow those of the result.
     pub(super) flow: Flow<'g>,
+    pub(super) order: Order,
     pub(super) node: Node,
     pub(super) columns: Columns,
     pub(super) states: Vec<u64>,
@@ -172,13 +190,52 @@ impl<'g> UntypedView<'g> {
         self.key.as_deref().ok_or_else(|| self.at(Error::configuration(what)))
     }
 
-    /// Returns the rows of a view that only appends.
-    pub fn stream(self) -> Result<DStream<'g, RecordBatch>> {
+    /// Refuses rows that can change, and brings the others into the order that the query asks for.
+    fn in_order(mut self) -> Result<Self> {
         if !self.only_appends() {
             return Err(self.at(Error::configuration(
                 "its rows can change or leave, so they are no stream. Take them with `table` or `weighted`",
             )));
         }
+        if self.order.is_empty() {
+            return Ok(self);
+        }
+        if self.columns.time_of(&self.order).is_none() || !matches!(self.flow.edge, Edge::Timed(_)) {
+            let what = "a stream can only be sorted by its event time, ascending. Remove `order by`, or add a `limit`";
+            return Err(self.at(Error::configuration(what)));
+        }
+        if self.order.iter().any(|(id, _)| !self.flow.columns.contains(id)) {
+            return Err(self.at(Error::configuration("`order by` names a column that its result lacks. Select it")));
+        }
+        let (view, columns, states) = (&*self.name, &self.columns, self.states.clone());
+        let mut lowering = Lowering { view, columns, inputs: Vec::new(), states, read: BTreeSet::new() };
+        let sorted = lowering.sort(self.flow, &self.order);
+        let Flow { edge, columns, facts } = sorted.map_err(|error| refused(error).context(format!("view `{view}`")))?;
+        // The order has an entry of its own, so that a view can get one and keep its other state.
+        let order = format!("the order {:016x} in layout {VERSION}", digest(&lowering.states.last()));
+        self.flow = Flow { edge: edge.named(&format!("{view}.sql-order"), &order), columns, facts };
+        Ok(self)
+    }
+
+    /// Returns the rows of a view that only appends, with their event times. `convert` returns one record for each row.
+    pub fn events<T: Send + 'static>(
+        self,
+        convert: impl Fn(RecordBatch) -> Result<Vec<T>> + Send + Sync + 'static,
+    ) -> Result<EventStream<'g, T>> {
+        let (schema, what) =
+            (self.schema(), "its rows have no event time. Call event_time on each stream that it reads");
+        let missing = self.at(Error::configuration(what));
+        let view = self.in_order()?;
+        let (name, query) = view.definition(None);
+        let events = view.flow.edge.named(&name, &query).events(move |chunk| {
+            let Chunk { rows, weights } = renamed(&schema, chunk)?;
+            Ok(convert(rows).map_err(external)?.into_iter().zip(weights).collect())
+        });
+        events.ok_or(missing)
+    }
+
+    /// Returns the rows of a view that only appends.
+    pub fn stream(self) -> Result<DStream<'g, RecordBatch>> {
         let copies = |chunk: Chunk| {
             let mut rows = chunk
                 .weights
@@ -193,17 +250,13 @@ impl<'g> UntypedView<'g> {
                     .then(|| chunk.take(rows.by_ref().take(CHUNK_ROWS)).map(|chunk| vec![chunk.rows]).map_err(failed))
             })
         };
-        Ok(self.weighted()?.try_map_pieces(move |chunks| chunks.into_iter().flat_map(copies)))
+        Ok(self.in_order()?.weighted()?.try_map_pieces(move |chunks| chunks.into_iter().flat_map(copies)))
     }
 
     /// Returns its changes, each with a weight.
     pub fn weighted(self) -> Result<DStream<'g, Chunk>> {
         let (schema, all) = (self.schema(), Vec::from_iter(0..self.schema.fields().len()));
-        let named = move |schema: SchemaRef| {
-            move |Chunk { rows, weights }| {
-                Ok(Chunk { rows: arrays::batch(&schema, rows.columns().to_vec(), weights.len())?, weights })
-            }
-        };
+        let named = move |schema: SchemaRef| move |chunk| renamed(&schema, chunk);
         if self.only_appends() {
             return Ok(self.defined(None).map(named(schema)).chunks());
         }
@@ -285,13 +338,13 @@ impl<'g> UntypedView<'g> {
 
     /// Enters what the state depends on in the checkpoint, with the result if its rows are kept too. A start with anything else is refused.
     fn defined(self, result: Option<u64>) -> Edge<'g> {
-        let query = digest(&(self.states, result.map(|result| (result, self.flow.facts.definition))));
-        Edge::Plain(
-            self.flow
-                .edge
-                .chunks()
-                .named(&format!("{}.sql-query", self.name), &format!("the query {query:016x} in layout {VERSION}")),
-        )
+        let (name, query) = self.definition(result);
+        Edge::Plain(self.flow.edge.chunks()).named(&name, &query)
+    }
+
+    fn definition(&self, result: Option<u64>) -> (String, String) {
+        let query = digest(&(&self.states, result.map(|result| (result, &self.flow.facts.definition))));
+        (format!("{}.sql-query", self.name), format!("the query {query:016x} in layout {VERSION}"))
     }
 
     fn by_key(self, result: u64, key: Vec<usize>, row: Vec<usize>) -> Result<DStream<'g, (Row, Vec<Change>)>> {

@@ -1,7 +1,8 @@
-//! What the changes of a batch do to one key: to its `totals`, to the two sides of a `join`, and to its `top` rows.
+//! What the changes of a batch do to one key: to its `totals`, to the two sides of a `join`, to its `top` rows, and to the figures of `over`.
 
 mod cell;
 pub(super) mod join;
+pub(super) mod over;
 pub(super) mod summary;
 pub(super) mod top;
 pub(super) mod totals;

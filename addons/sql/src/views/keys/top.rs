@@ -8,7 +8,7 @@ use serde::Serialize;
 use super::{Operator, Store, counted};
 use crate::views::row::{self, Cells, Change, NULL, Row};
 
-#[derive(Clone, Copy, Debug, Serialize)]
+#[derive(Clone, Copy, Debug, PartialEq, Serialize)]
 pub(in crate::views) struct Direction {
     pub(in crate::views) ascends: bool,
     pub(in crate::views) nulls_first: bool,
@@ -25,23 +25,23 @@ pub(in crate::views) struct Top {
 /// The copies of a row, and the length of what it is sorted by.
 type Entry = (i64, usize);
 
-impl Top {
-    /// Returns bytes that sort as the query asks, and the start of the other cells in them.
-    fn place(&self, row: &Row) -> (Row, usize) {
-        let mut place = Row::with_capacity(row.len() + self.order.len());
-        for (direction, cell) in self.order.iter().zip(row::cells(row)) {
-            place.0.push(u8::from((cell == [NULL]) != direction.nulls_first));
-            let start = place.len();
-            place.append(&row::sortable(cell));
-            if !direction.ascends {
-                place.0[start..].iter_mut().for_each(|byte| *byte = !*byte);
-            }
-        }
+/// Returns bytes that sort as the query asks, and the start of the other cells in them.
+pub(super) fn place(order: &[Direction], row: &Row) -> (Row, usize) {
+    let mut place = Row::with_capacity(row.len() + order.len());
+    for (direction, cell) in order.iter().zip(row::cells(row)) {
+        place.0.push(u8::from((cell == [NULL]) != direction.nulls_first));
         let start = place.len();
-        place.append(&row[start - self.order.len()..]);
-        (place, start)
+        place.append(&row::sortable(cell));
+        if !direction.ascends {
+            place.0[start..].iter_mut().for_each(|byte| *byte = !*byte);
+        }
     }
+    let start = place.len();
+    place.append(&row[start - order.len()..]);
+    (place, start)
+}
 
+impl Top {
     fn first(&self, store: &mut impl Store<Entry>) -> Vec<(Row, Entry)> {
         store.starting_with(&[]).take(self.limit).collect()
     }
@@ -68,7 +68,7 @@ impl Top {
 
     /// No row leaves, so those beyond the limit never return, and are not stored.
     fn append(&self, key: &Row, changes: Vec<Change>, store: &mut impl Store<Entry>) -> Result<Vec<Change>> {
-        let mut places = Vec::from_iter(changes.into_iter().map(|(row, weight)| (self.place(&row), weight)));
+        let mut places = Vec::from_iter(changes.into_iter().map(|(row, weight)| (place(&self.order, &row), weight)));
         places.sort_unstable();
         let before = self.first(store);
         let mut after = Vec::with_capacity(self.limit.min(before.len() + places.len()) + 1);
@@ -100,7 +100,7 @@ impl Operator for Top {
         }
         let before = self.first(store);
         for (row, weight) in row::net(changes) {
-            let (place, start) = self.place(&row);
+            let (place, start) = place(&self.order, &row);
             let copies = counted(store.read(&place).map_or(0, |entry| entry.0), weight)?;
             store.write(place, (copies > 0).then_some((copies, start)));
         }

@@ -186,6 +186,13 @@ impl Groups {
         Ok(row)
     }
 
+    pub(super) fn change(&self, totals: &mut Totals, changes: &[Change], store: &mut impl Store<Totals>) -> Result<()> {
+        let mut occurrences = Occurrences::default();
+        changes.iter().try_for_each(|change| self.add_with(totals, change, &mut occurrences))?;
+        self.count(totals, occurrences, store)?;
+        counted(0, totals.calls.iter().map(|total| total.values).fold(totals.rows, i64::min)).map(drop)
+    }
+
     /// Returns the new state of a group, and the changes of its result.
     pub(in crate::views) fn update(
         &self,
@@ -196,10 +203,7 @@ impl Groups {
     ) -> Result<(Option<Totals>, [Option<Change>; 2])> {
         let result = |totals: &Option<Totals>| totals.as_ref().map(|totals| self.result(key, totals)).transpose();
         let (old, mut totals) = (result(&before)?, before.unwrap_or_else(|| self.zero()));
-        let mut occurrences = Occurrences::default();
-        changes.iter().try_for_each(|change| self.add_with(&mut totals, change, &mut occurrences))?;
-        self.count(&mut totals, occurrences, store)?;
-        counted(0, totals.calls.iter().map(|total| total.values).fold(totals.rows, i64::min))?;
+        self.change(&mut totals, changes, store)?;
         // A total without `group by` keeps its row.
         let after = Some(totals).filter(|totals| totals.rows > 0 || key.is_empty());
         let new = result(&after)?;

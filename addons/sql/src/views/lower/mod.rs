@@ -1,7 +1,8 @@
 //! Builds the operators of a plan. Each step keeps only the columns that later ones need.
 //!
-//! This file has the steps without state. `stateful` has the others, and `windows` those over event time.
+//! This file has the steps without state. `stateful` has the others, and `windows` and `ordered` those over event time.
 
+mod ordered;
 mod stateful;
 mod windows;
 
@@ -69,6 +70,10 @@ impl<'g> Lowering<'_, 'g> {
     /// Returns a flow with exactly these columns.
     pub(super) fn select(&mut self, node: &Node, ids: &[Id]) -> Result<Flow<'g>> {
         let flow = self.lower(node, &ids.iter().copied().collect())?;
+        self.pick(flow, ids)
+    }
+
+    fn pick(&self, flow: Flow<'g>, ids: &[Id]) -> Result<Flow<'g>> {
         self.project(flow, ids.iter().map(|id| (*id, column(*id))).collect())
     }
 
@@ -115,6 +120,7 @@ impl<'g> Lowering<'_, 'g> {
             Step::Aggregate(aggregate) => self.aggregate(&node.inputs[0], aggregate, needed),
             Step::Join(join) => self.join(&node.inputs, join, needed),
             Step::Top(top) => self.top(&node.inputs[0], top, needed),
+            Step::Over(over) => self.over(&node.inputs[0], over, needed),
             Step::Window(window) => self.hold(&node.inputs[0], window, None, needed),
         }
     }

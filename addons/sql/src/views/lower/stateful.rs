@@ -141,7 +141,7 @@ impl<'g> Lowering<'_, 'g> {
         let mut stage = self.stage("groups", &groups.calls, vec![(flow, &keys, &arguments)])?;
         stage.facts.only_appends |= groups.only_appends && groups.calls.is_empty();
         let columns = [&keys[..], &results].concat();
-        stage.facts.distinct_in = Some(columns.clone());
+        (stage.facts.distinct_in, stage.facts.endless) = (Some(columns.clone()), None);
         if stage.is_windowed {
             return self.run(stage, groups, columns);
         }
@@ -201,17 +201,25 @@ impl<'g> Lowering<'_, 'g> {
         };
 
         let [left, right] = [0, 1].map(|side| sides[side].0.facts.clone());
+        let has_times = join.kind != Kind::Full && sides.iter().all(|side| matches!(side.0.edge, Edge::Timed(_)));
+        let columns = [&rows[0][..], if join.mark.is_some() { join.mark.as_slice() } else { &rows[1] }].concat();
         let mut stage = self.stage("join", &(join.kind, &operator.nulls_match, self.meanings_of(within)?), sides)?;
         if let Some(stream) = left.endless.or(right.endless).filter(|_| !stage.is_windowed) {
+            if let Some(interval) = join.interval(inputs, self.columns).filter(|_| has_times) {
+                let place =
+                    |side: usize| keys[side].iter().chain(&rows[side]).position(|id| *id == interval.times[side]);
+                let places = [0, 1].map(|side| place(side).expect("a join keeps the columns of its conditions"));
+                stage.facts = Facts { only_appends: true, endless: Some(stream), ..stage.facts };
+                return self.filter(self.join_within(stage, operator, (interval, places), columns)?, after);
+            }
             return plan_err!(
-                "a join would keep all rows of the stream `{stream}` for ever. Ask for that with retain_forever(\"{stream}\"), or join \
-                 windows or aggregates of it. To look up the current row for each record, call join_table before the view"
+                "a join would keep all rows of the stream `{stream}` for ever. Ask for that with retain_forever(\"{stream}\"), bound the \
+                 distance of both event times on both sides, or join windows or aggregates of it. To look up the current row for each record, call join_table before the view"
             );
         }
         stage.facts.only_appends |= join.kind == Kind::Inner && left.only_appends && right.only_appends;
         // A bound that can be null names no window.
         stage.facts.bounds.retain(|bound| !join.kind.keeps(usize::from(left.bounds.contains(bound))));
-        let columns = [&rows[0][..], if join.mark.is_some() { join.mark.as_slice() } else { &rows[1] }].concat();
         self.filter(self.run(stage, operator, columns)?, after)
     }
 

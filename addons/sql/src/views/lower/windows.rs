@@ -5,9 +5,9 @@ use std::sync::Arc;
 
 use datafusion::arrow::datatypes::{DataType, SchemaRef, TimeUnit, i256};
 use datafusion::arrow::util::display::array_value_to_string;
-use datafusion::common::{exec_err, plan_err};
+use datafusion::common::{exec_err, plan_datafusion_err};
 use datafusion::error::Result;
-use millpond::event::{self, EventStream, Windowed};
+use millpond::event::{self, EventStream, Period, Windowed};
 use millpond::extend::codec;
 use millpond::extend::hash;
 use millpond::milliseconds;
@@ -22,7 +22,7 @@ use crate::views::edge::Edge;
 use crate::views::keys::Operator;
 use crate::views::keys::totals::Groups;
 use crate::views::plan::columns::{Id, Ids};
-use crate::views::plan::windows::Window;
+use crate::views::plan::windows::{Calendar, Window};
 use crate::views::plan::{Node, unsupported};
 use crate::views::row::{self, Cells, NULL, Row};
 use millpond::extend::EventKeyTexts;
@@ -30,18 +30,49 @@ use millpond::extend::EventScreened;
 
 /// The length of a cell with a time of this millennium.
 const BOUND_BYTES: usize = 8;
+const LABEL: &str = "a window";
 
 impl<'g> Stage<'g> {
-    fn events(&mut self) -> Result<EventStream<'g, (Row, Row)>> {
+    /// Returns the rows of all inputs. `label` names the step in messages.
+    pub(super) fn events(&mut self, label: &str) -> Result<EventStream<'g, (Row, Row)>> {
+        Ok(self.each_events(label)?.into_iter().reduce(EventStream::union).expect("a step has an input"))
+    }
+
+    pub(super) fn each_events(&mut self, label: &str) -> Result<Vec<EventStream<'g, (Row, Row)>>> {
         let inputs = self.inputs.drain(..).map(|(edge, split, gather)| {
             Some(gather.iter().fold(edge.keyed_events(split)?, |rows, name| rows.gather(name)))
         });
-        match inputs.reduce(|one, other| Some(one?.union(other?))).flatten() {
-            Some(events) => Ok(events),
-            None => plan_err!(
-                "a window needs the rows of a stream with event time, not rows that can change. Call event_time on the source"
-            ),
+        inputs.collect::<Option<_>>().ok_or_else(|| {
+            plan_datafusion_err!(
+                "{label} needs the rows of a stream with event time, not rows that can change. Call event_time on the source, or take \
+                 an earlier view with `events`"
+            )
+        })
+    }
+}
+
+/// A column that a query names as the event time of its rows.
+pub(super) struct TimeColumn {
+    unit_ns: i128,
+    /// The step, for messages.
+    label: String,
+}
+
+impl TimeColumn {
+    pub(super) fn check(&self, cell: Option<&[u8]>, time_ms: u64) -> Result<()> {
+        let in_ms = |cell| (row::number(cell).as_i128() * self.unit_ns).div_euclid(1_000_000);
+        if cell.filter(|cell| *cell != [NULL]).map(in_ms) == Some(time_ms.into()) {
+            return Ok(());
         }
+        exec_err!(
+            "the time column of {} differs from the event time of its record. Name the one that event_time reads",
+            self.label
+        )
+    }
+
+    /// Converts a distance between two of its values.
+    pub(super) fn in_ms(&self, distance: i64) -> u64 {
+        u64::try_from(i128::from(distance) * self.unit_ns / 1_000_000).unwrap_or(u64::MAX)
     }
 }
 
@@ -67,14 +98,10 @@ fn as_written(columns: &SchemaRef, key: &Row) -> Result<Option<Json>> {
 }
 
 /// Removes the first cell of a row, which must have the time of its event.
-fn without_time(mut row: Row, time_ms: u64, unit_ns: i128) -> Result<Row> {
-    let cell = row::cells(&row).next().unwrap_or(&[NULL]);
-    if cell == [NULL] || (row::number(cell).as_i128() * unit_ns).div_euclid(1_000_000) != time_ms.into() {
-        return exec_err!(
-            "the time column of a window differs from the event time of its record. Name the one that event_time reads"
-        );
-    }
-    let length = cell.len();
+fn without_time(mut row: Row, time_ms: u64, time: &TimeColumn) -> Result<Row> {
+    let cell = row::cells(&row).next();
+    time.check(cell, time_ms)?;
+    let length = cell.map_or(0, <[u8]>::len);
     row.0.drain(..length);
     Ok(row)
 }
@@ -89,7 +116,7 @@ impl<'g> Lowering<'_, 'g> {
         key: Option<&[Id]>,
         row: &[Id],
     ) -> Result<(Windowed<'g, Row, Row>, Stage<'g>)> {
-        let (Window { time, bounds: [start, end], size_ms, slide_ms }, is_spread) = (*window, key.is_none());
+        let (Window { time, bounds: [start, end], size_ms, slide_ms, calendar }, is_spread) = (*window, key.is_none());
         let (key, row) = (key.unwrap_or_default(), [&[time], row].concat());
         let flow = self.lower(input, &key.iter().chain(&row).copied().collect())?;
         if flow.facts.bounds.iter().any(|(bound, distance_ms)| *bound == time && *distance_ms != 1) {
@@ -98,17 +125,15 @@ impl<'g> Lowering<'_, 'g> {
             );
         }
         let endless = flow.facts.endless.clone();
-        let mut stage = self.stage("window", &(size_ms, slide_ms, is_spread, settings), vec![(flow, key, &row)])?;
+        let kind = if calendar.is_some() { "calendar" } else { "window" };
+        let mut stage = self.stage(kind, &(size_ms, slide_ms, is_spread, settings), vec![(flow, key, &row)])?;
         let bounds = [(end, 0)].into_iter().chain(slide_ms.and(Some((start, size_ms)))).collect();
         stage.facts = Facts { only_appends: true, endless, bounds, ..stage.facts };
-        let unit_ns = match self.columns.field(time).data_type() {
-            DataType::Timestamp(unit, _) => types::unit_ns(*unit),
-            _ => types::unit_ns(TimeUnit::Millisecond),
-        };
-        let rows = stage.events()?.map_with_time(move |time_ms, (key, row)| {
+        let time = self.time_column(time, LABEL);
+        let rows = stage.events(LABEL)?.map_with_time(move |time_ms, (key, row)| {
             (
                 if is_spread { Row::of(&[&[hash::key_hash(&row) as u8]]) } else { key },
-                or_fail(without_time(row, time_ms, unit_ns)),
+                or_fail(without_time(row, time_ms, &time)),
             )
         });
         if !is_spread {
@@ -117,6 +142,13 @@ impl<'g> Lowering<'_, 'g> {
                 &stage.name,
                 Arc::new(move |key| as_written(&columns, &codec::decode(key)?).map_err(failed)),
             );
+        }
+        if let (Some(calendar), DataType::Timestamp(_, zone)) = (calendar, self.columns.field(start).data_type()) {
+            let period = if calendar == Calendar::Days { Period::Day } else { Period::Month };
+            return Ok((
+                rows.calendar(period, zone.as_deref().filter(|zone| *zone != "+00:00").unwrap_or("UTC")),
+                stage,
+            ));
         }
         match slide_ms {
             Some(slide_ms) => Ok((rows.sliding(milliseconds(size_ms), milliseconds(slide_ms)), stage)),
@@ -127,7 +159,15 @@ impl<'g> Lowering<'_, 'g> {
         }
     }
 
-    fn timed(&self, rows: EventStream<'g, Row>, columns: Vec<Id>, facts: Facts) -> Flow<'g> {
+    pub(super) fn time_column(&self, id: Id, label: &str) -> TimeColumn {
+        let unit = match self.columns.field(id).data_type() {
+            DataType::Timestamp(unit, _) => *unit,
+            _ => TimeUnit::Millisecond,
+        };
+        TimeColumn { unit_ns: types::unit_ns(unit), label: label.into() }
+    }
+
+    pub(super) fn timed(&self, rows: EventStream<'g, Row>, columns: Vec<Id>, facts: Facts) -> Flow<'g> {
         let schema = self.columns.schema(&columns);
         Flow {
             edge: Edge::of_events(rows, move |rows| {
@@ -155,7 +195,7 @@ impl<'g> Lowering<'_, 'g> {
         let rows = totals
             .hidden()
             .map(move |((key, window), totals)| or_fail(groups.result(&with_bounds(window, &key), &totals)));
-        Ok(self.timed(rows, [&window.bounds, key, results].concat(), stage.facts))
+        Ok(self.timed(rows, [&window.bounds, key, results].concat(), Facts { endless: None, ..stage.facts }))
     }
 
     /// Keeps the rows of each window until it closes. `key` has the columns by which sessions are found.
@@ -177,12 +217,13 @@ impl<'g> Lowering<'_, 'g> {
         operator: impl Operator,
         columns: Vec<Id>,
     ) -> Result<Flow<'g>> {
-        let rows =
-            stage.events()?.tumbling(milliseconds(1)).group(&stage.name).hidden().flat_map(move |((key, _), rows)| {
+        let rows = stage.events(LABEL)?.tumbling(milliseconds(1)).group(&stage.name).hidden().flat_map(
+            move |((key, _), rows)| {
                 let changes =
                     operator.apply(&key, rows.into_iter().map(|row| (row, 1)).collect(), &mut BTreeMap::new());
                 or_fail(changes).into_iter().flat_map(|(row, copies)| std::iter::repeat_n(row, copies as usize))
-            });
+            },
+        );
         Ok(self.timed(rows.screened(&stage.name, |row| row), columns, stage.facts))
     }
 }

@@ -12,6 +12,7 @@ use millpond::extend::hash;
 use serde::Serialize;
 
 use crate::views::arrays;
+use crate::views::keys::top::Direction;
 
 pub(in crate::views) type Id = usize;
 pub(in crate::views) type Ids = BTreeSet<Id>;
@@ -98,6 +99,17 @@ impl Columns {
 
     pub(in crate::views) fn field(&self, id: Id) -> &FieldRef {
         &self.all[id].field
+    }
+
+    /// Returns whether a column has a type that can hold an event time.
+    pub(super) fn is_time(&self, id: Id) -> bool {
+        let of = self.field(id).data_type();
+        matches!(of, DataType::Timestamp(..)) || of.is_integer()
+    }
+
+    /// Returns the first column of an order, if it ascends and can hold an event time.
+    pub(in crate::views) fn time_of(&self, order: &[(Id, Direction)]) -> Option<Id> {
+        order.first().filter(|(id, direction)| direction.ascends && self.is_time(*id)).map(|(id, _)| *id)
     }
 
     pub(super) fn field_of(&self, expression: &Expr) -> Result<FieldRef> {

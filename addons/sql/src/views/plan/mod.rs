@@ -1,10 +1,12 @@
 //! The plan of a view. The text decides it, and DataFusion's optimizer never does, because the plan decides what is stored.
 //!
-//! `translate` makes it of DataFusion's analysed plan, with `subqueries` and `windows`. `conditions` has the few rules that move
-//! filters, and `unique` finds keys.
+//! `translate` makes it of DataFusion's analysed plan, with `subqueries`, `over` and `windows`. `conditions` has the few rules that move
+//! filters, `unique` finds keys, and `intervals` the bounds of joins.
 
 pub(super) mod columns;
 pub(super) mod conditions;
+pub(super) mod intervals;
+pub(super) mod over;
 mod subqueries;
 pub(super) mod translate;
 mod unique;
@@ -50,6 +52,7 @@ pub(super) enum Step {
     Aggregate(Aggregate),
     Join(Join),
     Top(Top),
+    Over(over::Over),
     Window(windows::Window),
 }
 
@@ -89,6 +92,7 @@ impl Node {
             Step::Union(columns) => (columns.iter().map(|(id, _)| *id).collect(), 0),
             Step::Aggregate(groups) => (groups.calls.iter().map(|call| call.0).chain(groups.keys.clone()).collect(), 0),
             Step::Join(_) => (Vec::new(), 2),
+            Step::Over(over) => (over.figures.iter().map(|figure| figure.0).collect(), 1),
             Step::Window(window) => (window.bounds.into(), 1),
         };
         self.inputs[..passed].iter().flat_map(Node::columns).chain(own).collect()

@@ -46,15 +46,15 @@ pub(super) struct Translator<'a> {
     pub(super) correlated: Vec<Expr>,
 }
 
-/// Returns the plan, the columns of its result, and all columns.
-pub(in crate::views) fn translate(inputs: &[Declared], plan: &LogicalPlan) -> Result<(Node, Vec<Id>, Columns)> {
+/// Returns the plan, the columns of its result and their order, and all columns.
+pub(in crate::views) fn translate(inputs: &[Declared], plan: &LogicalPlan) -> Result<(Node, Vec<Id>, Order, Columns)> {
     let mut translator = Translator { inputs, columns: Columns::default(), outer: None, correlated: Vec::new() };
-    let (node, scope) = translator.relation(plan)?;
-    Ok((node, scope.ids, translator.columns))
+    let (node, scope, order) = translator.ordered(plan)?;
+    Ok((node, scope.ids, order, translator.columns))
 }
 
-/// The order in which a `limit` takes rows.
-type Order = Vec<(Id, Direction)>;
+/// The columns of an `order by`.
+pub(in crate::views) type Order = Vec<(Id, Direction)>;
 
 impl Translator<'_> {
     pub(super) fn relation(&mut self, plan: &LogicalPlan) -> Result<(Node, Scope)> {
@@ -113,24 +113,7 @@ impl Translator<'_> {
             }
             LogicalPlan::Sort(sort) => *order = self.order(&sort.expr, node, &scope)?,
             LogicalPlan::Limit(limit) => self.limit(limit, node, &scope, order.clone())?,
-            LogicalPlan::Window(window) => {
-                for call in &window.window_expr {
-                    let Expr::WindowFunction(call) = call.clone().unalias_nested().data else {
-                        return unsupported(call);
-                    };
-                    if call.fun.name() != "row_number" {
-                        return unsupported(format!(
-                            "`{}() over`. Use `group by`, or `row_number()` with a limit",
-                            call.fun.name()
-                        ));
-                    }
-                    let (partition, order) = (
-                        self.values(&call.params.partition_by, node, &scope)?,
-                        self.order(&call.params.order_by, node, &scope)?,
-                    );
-                    scope.ids.push(self.top(node, partition, order, None)?);
-                }
-            }
+            LogicalPlan::Window(window) => self.over(window, node, &mut scope)?,
             LogicalPlan::Unnest(unnest) => {
                 let ([(at, logical::ColumnUnnestList { depth: 1, .. })], []) =
                     (&unnest.list_type_columns[..], &unnest.struct_type_columns[..])
@@ -157,14 +140,15 @@ impl Translator<'_> {
     }
 
     fn project(&mut self, projection: &logical::Projection, node: &mut Node, scope: &Scope) -> Result<Vec<Id>> {
-        let Some((&Bound { size_ms, slide_ms, .. }, time)) = projection.expr.last().and_then(Bound::of) else {
+        let Some((&Bound { size_ms, slide_ms, calendar, .. }, time)) = projection.expr.last().and_then(Bound::of)
+        else {
             return self.values(&projection.expr, node, scope);
         };
         let (time, start) = (self.value(time, node, scope)?, projection.expr.len() - 2);
         let mut ids = self.values(&projection.expr[..start], node, scope)?;
         let bounds = [0, 1]
             .map(|at| self.columns.add(projection.schema.field(start), &("bound", at, size_ms, slide_ms), &[time]));
-        node.push(Step::Window(Window { time, bounds, size_ms, slide_ms }));
+        node.push(Step::Window(Window { time, bounds, size_ms, slide_ms, calendar }));
         ids.extend(bounds);
         Ok(ids)
     }
@@ -177,39 +161,46 @@ impl Translator<'_> {
         let mut step = Aggregate { keys: ids.iter().copied().collect(), calls: Vec::new() };
         for (call, result) in aggregate.aggr_expr.iter().zip(&aggregate.schema.fields()[ids.len()..]) {
             let Expr::AggregateFunction(call) = call.clone().unalias_nested().data else { return unsupported(call) };
-            let (function, argument) = match (call.func.name(), &call.params.args[..]) {
-                ("count", [only]) => (Function::Count, only),
-                ("sum", [only]) => (Function::Sum, only),
-                ("avg", [only]) => (Function::Average, only),
-                ("min" | "bool_and", [only]) => (Function::Least, only),
-                ("max" | "bool_or", [only]) => (Function::Greatest, only),
-                (name, _) => {
-                    return unsupported(format!(
-                        "this `{name}`. It has count, sum, avg, min, max, bool_and and bool_or of one value"
-                    ));
-                }
-            };
-            let argument =
-                call.params.filter.map_or(Ok(argument.clone()), |filter| when(*filter, argument.clone()).end())?;
-            let argument = self.value(&argument, node, scope)?;
-            let (of, is_count) = (self.columns.field(argument).data_type(), function == Function::Count);
-            let Ok(more_places) = u32::try_from(if is_count { 0 } else { places(result.data_type()) - places(of) })
-            else {
-                return unsupported(format!("`{}` of {of}", call.func.name()));
-            };
-            let call = Call {
-                function,
-                is_distinct: call.params.distinct,
-                is_float: of.is_floating() && !is_count,
-                more_places,
-            };
-            let argument = if call.is_extreme() { self.sortable(argument, node)? } else { argument };
+            let written =
+                (call.func.name(), &call.params.args[..], call.params.filter.as_deref(), call.params.distinct);
+            let (call, argument) = self.call(written, result, node, scope)?;
             let id = self.columns.add(result, &call, &[argument]);
             step.calls.push((id, call, argument));
             ids.push(id);
         }
         node.push(Step::Aggregate(step));
         Ok(ids)
+    }
+
+    /// Returns an aggregate with the column of its argument. It is written as its name, its arguments, its filter and `distinct`.
+    pub(super) fn call(
+        &mut self,
+        (name, arguments, filter, is_distinct): (&str, &[Expr], Option<&Expr>, bool),
+        result: &Field,
+        node: &mut Node,
+        scope: &Scope,
+    ) -> Result<(Call, Id)> {
+        let (function, argument) = match (name, arguments) {
+            ("count", [only]) => (Function::Count, only),
+            ("sum", [only]) => (Function::Sum, only),
+            ("avg", [only]) => (Function::Average, only),
+            ("min" | "bool_and", [only]) => (Function::Least, only),
+            ("max" | "bool_or", [only]) => (Function::Greatest, only),
+            (name, _) => {
+                return unsupported(format!(
+                    "this `{name}`. It has count, sum, avg, min, max, bool_and and bool_or of one value"
+                ));
+            }
+        };
+        let argument = filter.map_or(Ok(argument.clone()), |filter| when(filter.clone(), argument.clone()).end())?;
+        let argument = self.value(&argument, node, scope)?;
+        let (of, is_count) = (self.columns.field(argument).data_type(), function == Function::Count);
+        let Ok(more_places) = u32::try_from(if is_count { 0 } else { places(result.data_type()) - places(of) }) else {
+            return unsupported(format!("`{name}` of {of}"));
+        };
+        let call = Call { function, is_distinct, is_float: of.is_floating() && !is_count, more_places };
+        let argument = if call.is_extreme() { self.sortable(argument, node)? } else { argument };
+        Ok((call, argument))
     }
 
     /// Gives a list or a struct a meaning of its own where it is compared, because it is stored in another form there.
@@ -220,7 +211,7 @@ impl Translator<'_> {
         }
     }
 
-    fn order(&mut self, order: &[SortExpr], node: &mut Node, scope: &Scope) -> Result<Order> {
+    pub(super) fn order(&mut self, order: &[SortExpr], node: &mut Node, scope: &Scope) -> Result<Order> {
         order
             .iter()
             .map(|by| {
@@ -231,7 +222,13 @@ impl Translator<'_> {
     }
 
     /// Returns the column with the number of each row.
-    fn top(&mut self, node: &mut Node, partition: Vec<Id>, order: Order, limit: Option<usize>) -> Result<Id> {
+    pub(super) fn top(
+        &mut self,
+        node: &mut Node,
+        partition: Vec<Id>,
+        order: Order,
+        limit: Option<usize>,
+    ) -> Result<Id> {
         if order.is_empty() {
             return unsupported("`limit`, `distinct on` or `row_number()` without `order by`");
         }
@@ -336,7 +333,7 @@ impl Translator<'_> {
         Ok(column(mark))
     }
 
-    fn values(&mut self, expressions: &[Expr], node: &mut Node, scope: &Scope) -> Result<Vec<Id>> {
+    pub(super) fn values(&mut self, expressions: &[Expr], node: &mut Node, scope: &Scope) -> Result<Vec<Id>> {
         expressions.iter().map(|expression| self.value(expression, node, scope)).collect()
     }
 

@@ -16,6 +16,8 @@ use datafusion::sql::sqlparser::tokenizer::{Token, Tokenizer};
 use super::columns::Id;
 
 const FUNCTIONS: [&str; 3] = ["tumble", "hop", "session"];
+const HOUR_MS: u64 = 3_600_000;
+const DAY_MS: u64 = 24 * HOUR_MS;
 const BOUNDS: [&str; 2] = ["window_start", "window_end"];
 
 #[derive(Clone, Copy)]
@@ -27,6 +29,15 @@ pub(in crate::views) struct Window {
     pub(in crate::views) size_ms: u64,
     /// Sessions have none.
     pub(in crate::views) slide_ms: Option<u64>,
+    /// With it, the size and the slide are only the usual ones.
+    pub(in crate::views) calendar: Option<Calendar>,
+}
+
+/// Windows whose length depends on the time zone of their bounds.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+pub(in crate::views) enum Calendar {
+    Days,
+    Months,
 }
 
 /// Turns the table of `tumble(bids, ...)` or `tumble(table bids, ...)` into a subquery, where DataFusion looks for tables.
@@ -92,9 +103,26 @@ impl RelationPlanner for Planner {
             of if of.is_integer() => Some("UTC".into()),
             of => return plan_err!("the time of `{name}` is {of}. It must be a timestamp, or milliseconds since 1970"),
         };
+        let (size, slide) = (expression(size)?, slide.map(expression).transpose()?);
+        let is_monthly = name == "tumble" && size == lit(ScalarValue::new_interval_mdn(1, 0, 0));
+        let in_ms = |length| if is_monthly { Ok(30 * DAY_MS) } else { milliseconds(length) };
+        let (size_ms, slide_ms) = (in_ms(size)?, slide.map(in_ms).transpose()?);
+        let is_local = zone.as_deref().is_some_and(|zone| !matches!(zone, "UTC" | "Etc/UTC" | "+00:00" | "Z"));
+        let calendar = match slide_ms {
+            _ if is_monthly => Some(Calendar::Months),
+            Some(DAY_MS) if is_local && size_ms == DAY_MS => Some(Calendar::Days),
+            Some(slide_ms) if is_local && !HOUR_MS.is_multiple_of(slide_ms) => {
+                return plan_err!(
+                    "windows over a local time must be days or months, or begin at each hour or a part of it. For other lengths, \
+                     use the time in UTC"
+                );
+            }
+            _ => None,
+        };
         let bound = Bound {
-            size_ms: milliseconds(expression(size)?)?,
-            slide_ms: slide.map(|slide| milliseconds(expression(slide)?)).transpose()?,
+            size_ms,
+            slide_ms,
+            calendar,
             of: DataType::Timestamp(TimeUnit::Microsecond, zone),
             signature: Signature::any(2, Volatility::Immutable),
         };
@@ -131,7 +159,8 @@ fn milliseconds(interval: Expr) -> Result<u64> {
         }
     }
     plan_err!(
-        "a window needs a constant such as interval '10 seconds', of whole milliseconds up to 100,000 days, without months"
+        "a window needs a constant such as interval '10 seconds', of whole milliseconds up to 100,000 days, without months. `tumble` also takes \
+         interval '1 month'"
     )
 }
 
@@ -139,6 +168,7 @@ fn milliseconds(interval: Expr) -> Result<u64> {
 pub(super) struct Bound {
     pub(super) size_ms: u64,
     pub(super) slide_ms: Option<u64>,
+    pub(super) calendar: Option<Calendar>,
     of: DataType,
     signature: Signature,
 }

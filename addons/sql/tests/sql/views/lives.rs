@@ -307,7 +307,7 @@ fn what_a_view_cannot_do_is_refused_by_name() {
         ("select distinct case when a > 0 then interval '1 month' end from t", "nterval"),
         ("select a from tumble(t, ts, interval '1 hour')", "event_time"),
         ("select a from tumble(s, ts, interval '1 hour')", "event_time"),
-        ("select a from tumble(e, ts, interval '1 month')", "months"),
+        ("select a from tumble(e, ts, interval '2 months')", "months"),
         ("select a from tumble(e, ts, interval '0 seconds')", "a window needs"),
         ("select a from tumble(e, c, interval '1 hour')", "timestamp"),
         ("select a from tumble(e, ts)", "SIZE"),

@@ -1,0 +1,113 @@
+//! Running figures: aggregates over the rows up to the current one, and `lag`.
+
+use std::collections::{BTreeMap, VecDeque};
+
+use datafusion::error::Result;
+use serde::{Deserialize, Serialize};
+
+use super::top::{Direction, place};
+use super::totals::{Call, Groups, Totals};
+use crate::views::row::{self, Cells, NULL, Row};
+
+/// How far a frame reaches back. `None` is unbounded.
+#[derive(Clone, Copy, Debug, Serialize)]
+pub(in crate::views) enum Frame {
+    Rows(Option<usize>),
+    /// In the unit of the time column. The frame ends after the rows that are tied with the current one.
+    Range(Option<i64>),
+}
+
+#[derive(Clone, Copy, Debug, Serialize)]
+pub(in crate::views) enum Figure {
+    Aggregate(Call, Frame),
+    /// Its second argument is the default.
+    Lag(usize),
+}
+
+/// What a figure remembers of the earlier rows of a key.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+pub(in crate::views) struct Past {
+    totals: Option<Totals>,
+    /// How often each value is in the frame, if the aggregate needs that.
+    counts: BTreeMap<Row, Totals>,
+    /// The times and arguments of the rows that will leave.
+    rows: VecDeque<(i64, Row)>,
+}
+
+/// A row has the cells to sort by, of which the first is its time, and then the others. A result has the key, these others, and each figure.
+pub(in crate::views) struct Over {
+    pub(in crate::views) order: Vec<Direction>,
+    /// Each with the places of its arguments among the other cells.
+    pub(in crate::views) figures: Vec<(Figure, Vec<usize>)>,
+}
+
+/// The bytes that a row is sorted by, and where its other cells begin in them.
+type Placed = (Row, usize);
+
+fn argument((place, start): &Placed, at: usize) -> &[u8] {
+    row::cells(&place[*start..]).nth(at).unwrap_or(&[NULL])
+}
+
+/// One byte for the place of nulls precedes the time.
+fn time((place, _): &Placed) -> i64 {
+    row::cells(&place[1..]).next().and_then(row::integer).unwrap_or_default()
+}
+
+impl Over {
+    /// Returns how long a key is of use after its last row, in the unit of the time column. `None` is for ever.
+    pub(in crate::views) fn reach(&self) -> Option<i64> {
+        self.figures.iter().try_fold(0, |longest, (figure, _)| match figure {
+            Figure::Aggregate(_, Frame::Range(Some(reach))) => Some(longest.max(*reach)),
+            _ => None,
+        })
+    }
+
+    /// Returns the results for the rows of one key and one millisecond, in their order.
+    pub(in crate::views) fn apply(&self, key: &[u8], rows: &[Row], pasts: &mut Vec<Past>) -> Result<Vec<Row>> {
+        let mut rows = Vec::from_iter(rows.iter().map(|row| place(&self.order, row)));
+        rows.sort_unstable();
+        let mut results = Vec::from_iter(rows.iter().map(|(place, start)| Row::of(&[key, &place[*start..]])));
+        pasts.resize_with(self.figures.len(), Past::default);
+        for ((figure, arguments), past) in self.figures.iter().zip(pasts) {
+            match *figure {
+                Figure::Lag(offset) => {
+                    for (row, result) in rows.iter().zip(&mut results) {
+                        past.rows.push_back((0, Row::of(&[argument(row, arguments[0])])));
+                        let earlier = (past.rows.len() > offset).then(|| past.rows.pop_front()).flatten();
+                        result.append(earlier.as_ref().map_or(argument(row, arguments[1]), |(_, value)| value));
+                    }
+                }
+                Figure::Aggregate(call, frame) => {
+                    let has_peers = matches!(frame, Frame::Range(_));
+                    let mut results = results.iter_mut();
+                    for peers in rows.chunk_by(|one, other| has_peers && one.0[..one.1] == other.0[..other.1]) {
+                        let value = past.slide(call, frame, peers, arguments[0])?;
+                        results.by_ref().take(peers.len()).for_each(|result| result.append(&value));
+                    }
+                }
+            }
+        }
+        Ok(results)
+    }
+}
+
+impl Past {
+    /// Moves the end of the frame past these rows, and returns the aggregate.
+    fn slide(&mut self, call: Call, frame: Frame, peers: &[Placed], at: usize) -> Result<Row> {
+        let (now, is_bounded) = (time(&peers[0]), matches!(frame, Frame::Rows(Some(_)) | Frame::Range(Some(_))));
+        let mut changes = Vec::from_iter(peers.iter().map(|row| (Row::of(&[argument(row, at)]), 1)));
+        if is_bounded {
+            self.rows.extend(changes.iter().map(|(value, _)| (now, value.clone())));
+        }
+        let leaving = match frame {
+            Frame::Rows(Some(preceding)) => self.rows.len().saturating_sub(preceding.saturating_add(1)),
+            Frame::Range(Some(reach)) => self.rows.partition_point(|(time, _)| *time < now.saturating_sub(reach)),
+            _ => 0,
+        };
+        changes.extend(self.rows.drain(..leaving).map(|(_, value)| (value, -1)));
+        let groups = Groups { calls: vec![call], only_appends: !is_bounded };
+        let totals = self.totals.get_or_insert_with(|| groups.zero());
+        groups.change(totals, &changes, &mut self.counts)?;
+        groups.result(&[], totals)
+    }
+}

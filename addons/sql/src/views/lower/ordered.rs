@@ -1,0 +1,141 @@
+//! Steps that take rows in the order of their event times: running figures, `order by`, and joins within an interval.
+
+use datafusion::error::Result;
+use millpond::event::EventStream;
+use millpond::extend::{EventPartners, EventScreened};
+use millpond::{State, milliseconds};
+
+use super::stateful::{Stage, or_fail};
+use super::windows::TimeColumn;
+use super::{Facts, Flow, Lowering};
+use crate::views::keys::join::{self, Kind};
+use crate::views::keys::over::{self, Past};
+use crate::views::plan::Node;
+use crate::views::plan::columns::{Id, Ids};
+use crate::views::plan::intervals::Interval;
+use crate::views::plan::over::Over;
+use crate::views::plan::translate::Order;
+use crate::views::row::{self, Cells, NULL, Row};
+
+/// The rows of one key and one millisecond.
+type Peers<'g> = EventStream<'g, (Row, Vec<Row>)>;
+
+impl<'g> Lowering<'_, 'g> {
+    /// Each row has the cells of `order`, and then those of `rest`. The stage gets its name from `kind`.
+    fn peers(
+        &mut self,
+        (kind, label): (&str, &str),
+        settings: &impl serde::Serialize,
+        flow: Flow<'g>,
+        order: &Order,
+        [key, rest]: [&[Id]; 2],
+    ) -> Result<(Peers<'g>, Stage<'g>)> {
+        let (sorted_by, directions): (Vec<_>, Vec<_>) = order.iter().copied().unzip();
+        // A bound of a closed window grows with the time of its rows.
+        let is_bound = flow.facts.bounds.iter().any(|(bound, _)| *bound == sorted_by[0]);
+        let (time, Facts { endless, bounds, .. }) = (self.time_column(sorted_by[0], label), flow.facts.clone());
+        let row = [&sorted_by[..], rest].concat();
+        let mut stage = self.stage(kind, &(directions, settings), vec![(flow, key, &row)])?;
+        stage.facts = Facts { only_appends: true, endless, bounds, ..stage.facts };
+        let rows = stage.events(label)?.map_with_time(move |time_ms, (key, row)| {
+            if !is_bound {
+                or_fail(time.check(row::cells(&row).next(), time_ms));
+            }
+            (key, row)
+        });
+        let peers = rows.tumbling(milliseconds(1)).group(&stage.name).hidden();
+        Ok((peers.map(|((key, _), rows)| (key, rows)), stage))
+    }
+
+    pub(super) fn over(&mut self, input: &Node, over: &Over, needed: &Ids) -> Result<Flow<'g>> {
+        let mut figures = Vec::from_iter(over.figures.iter().filter(|figure| needed.contains(&figure.0)));
+        if figures.is_empty() {
+            return self.lower(input, needed);
+        }
+        figures.sort_by_key(|figure| self.columns.place(figure.0));
+        let (key, results) =
+            (self.columns.sorted(over.partition.clone()), Vec::from_iter(figures.iter().map(|of| of.0)));
+        let passed = needed.iter().filter(|id| !results.contains(id) && !key.contains(id));
+        let rest = self.columns.sorted(passed.chain(figures.iter().flat_map(|figure| &figure.2)).copied());
+        let used = key.iter().chain(&rest).copied().chain(over.order.iter().map(|(id, _)| *id)).collect();
+        let flow = self.lower(input, &used)?;
+        let places = |ids: &[Id]| ids.iter().filter_map(|id| rest.iter().position(|own| own == id)).collect();
+        let operator = over::Over {
+            order: over.order.iter().map(|(_, direction)| *direction).collect(),
+            figures: figures.iter().map(|(_, figure, arguments)| (*figure, places(arguments))).collect(),
+        };
+        let (peers, stage) = self.peers(("over", &over.label), &operator.figures, flow, &over.order, [&key, &rest])?;
+        let time = self.time_column(over.order[0].0, &over.label);
+        let kept_ms = operator.reach().map(|reach| time.in_ms(reach).saturating_add(2));
+        let name = format!("{}-past", stage.name);
+        let rows = peers.map_with_state(&name, move |time_ms, key, rows, state: &mut State<'_, (u64, Vec<Past>)>| {
+            let (last_ms, mut pasts) = state.get_mut().map(std::mem::take).unwrap_or_default();
+            let (is_timer, last_ms) = (rows.is_none(), if rows.is_some() { time_ms } else { last_ms });
+            let end_ms = kept_ms.map(|kept_ms| last_ms.saturating_add(kept_ms));
+            if end_ms.is_some_and(|end_ms| end_ms <= time_ms) {
+                state.remove();
+                return None;
+            }
+            let needs_timer = is_timer || pasts.is_empty();
+            let results = rows.map(|rows| or_fail(operator.apply(key, &rows, &mut pasts)));
+            state.update((last_ms, pasts));
+            end_ms.filter(|_| needs_timer).into_iter().for_each(|end_ms| state.set_timer(end_ms));
+            results
+        });
+        let rows = rows.hidden().flat_map(|rows| rows).screened(&name, |row| row);
+        Ok(self.timed(rows, [key, rest, results].concat(), stage.facts))
+    }
+
+    /// Returns the rows in an order that begins with their event time. The flow has its columns.
+    pub(in crate::views) fn sort(&mut self, flow: Flow<'g>, order: &Order) -> Result<Flow<'g>> {
+        let (columns, rest) = (flow.columns.clone(), self.columns.sorted(flow.columns.clone()));
+        let (peers, stage) = self.peers(("order", "`order by` without `limit`"), &(), flow, order, [&[], &rest])?;
+        let operator =
+            over::Over { order: order.iter().map(|(_, direction)| *direction).collect(), figures: Vec::new() };
+        let rows = peers.flat_map(move |(_, rows)| or_fail(operator.apply(&[], &rows, &mut Vec::new())));
+        self.pick(self.timed(rows.screened(&stage.name, |row| row), rest, stage.facts), &columns)
+    }
+
+    /// Keeps each row for as long as it can get a partner. `places` has the place of each time among the cells of its key and its row.
+    pub(super) fn join_within(
+        &self,
+        mut stage: Stage<'g>,
+        join::Join { kind, widths, nulls_match, test }: join::Join,
+        (interval, places): (Interval, [usize; 2]),
+        columns: Vec<Id>,
+    ) -> Result<Flow<'g>> {
+        let label = "a join by time";
+        let mut sides = (0..2).zip(stage.each_events(label)?).map(|(side, rows)| {
+            let (time, nulls_match): (TimeColumn, _) =
+                (self.time_column(interval.times[side], label), nulls_match.clone());
+            let rows = rows.map_with_time(move |time_ms, (key, row)| {
+                or_fail(time.check(row::cells(&key).chain(row::cells(&row[1..])).nth(places[side]), time_ms));
+                (key, Row::of(&[&row[1..]]))
+            });
+            let can_match =
+                move |key: &Row| row::cells(key).zip(&nulls_match).all(|(cell, all)| *all || cell != [NULL]);
+            rows.filter(move |(key, _)| kind.keeps(side) || can_match(key))
+        });
+        let (left, right) = sides.next().zip(sides.next()).expect("a join has two sides");
+        let [before, after] = interval.reach_ms.map(milliseconds);
+        let rows = if kind == Kind::Inner {
+            left.join_between(&stage.name, right, before, after)
+                .hidden()
+                .map(|(_, (left, right))| Row::of(&[&left, &right]))
+        } else {
+            let test = move |left: &Row, right: &Row| {
+                test.as_ref().is_none_or(|test| or_fail(test(&[Row::of(&[left, right])])) == [true])
+            };
+            let pairs = left.left_join_if(&stage.name, right, [before, after], kind == Kind::Mark, test);
+            pairs.hidden().map(move |(_, (mut row, partner))| {
+                match partner {
+                    _ if kind == Kind::Mark => row.push_integer(partner.is_some().into()),
+                    Some(partner) => row.append(&partner),
+                    None => row.0.resize(row.len() + widths[1], NULL),
+                }
+                row
+            })
+        };
+        Ok(self.timed(rows.screened(&stage.name, |row| row), columns, stage.facts))
+    }
+}
