@@ -34,7 +34,7 @@ use edge::Edge;
 use lower::{Facts, Lowering};
 use plan::columns::digest;
 use plan::translate::{Declared, translate};
-use plan::{Step, windows};
+use plan::{Step, recognize, windows};
 
 pub use edge::Chunk;
 pub use view::{UntypedView, View};
@@ -214,6 +214,7 @@ impl<'g> Views<'g> {
         }
         let session = Tables::new().session()?;
         session.register_relation_planner(Arc::new(windows::Planner)).map_err(refused)?;
+        session.register_relation_planner(Arc::new(recognize::Planner)).map_err(refused)?;
         for (origin, Declared { name, schema, .. }) in declared.iter().enumerate() {
             let table = Table { origin, name: name.clone(), schema: schema.clone(), projection: None };
             session.register_table(TableReference::bare(&**name), Arc::new(table)).map_err(refused)?;
@@ -221,7 +222,7 @@ impl<'g> Views<'g> {
         let state = session.state();
         let planned = engine::plan(async {
             checks::size(sql)?;
-            let plan = checks::plan_replayable(&state, &windows::with_subqueries(sql)).await?;
+            let plan = checks::plan_replayable(&state, &windows::rewritten(sql)).await?;
             if checks::uses_batch_time(&plan)? {
                 return plan::unsupported(
                     "`batch_time()`, because a row must leave with the value that it came with. Use a time in the record",

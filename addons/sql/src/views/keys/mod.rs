@@ -1,8 +1,11 @@
-//! What the changes of a batch do to one key: to its `totals`, to the two sides of a `join`, to its `top` rows, and to the figures of `over`.
+//! What the changes of a batch do to one key: to its `totals`, to the two sides of a `join`, to its `top` rows, to the figures of `over`,
+//! and to the matches of a `pattern`, which is an `automaton`.
 
+pub(super) mod automaton;
 mod cell;
 pub(super) mod join;
 pub(super) mod over;
+pub(super) mod pattern;
 pub(super) mod summary;
 pub(super) mod top;
 pub(super) mod totals;

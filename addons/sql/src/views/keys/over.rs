@@ -44,6 +44,17 @@ pub(in crate::views) struct Over {
 /// The bytes that a row is sorted by, and where its other cells begin in them.
 type Placed = (Row, usize);
 
+fn placed(order: &[Direction], rows: &[Row]) -> Vec<Placed> {
+    let mut rows = Vec::from_iter(rows.iter().map(|row| place(order, row)));
+    rows.sort_unstable();
+    rows
+}
+
+/// Sorts rows by their first cells, and removes those.
+pub(in crate::views) fn sorted(order: &[Direction], rows: &[Row]) -> Vec<Row> {
+    placed(order, rows).iter().map(|(place, start)| Row::of(&[&place[*start..]])).collect()
+}
+
 fn argument((place, start): &Placed, at: usize) -> &[u8] {
     row::cells(&place[*start..]).nth(at).unwrap_or(&[NULL])
 }
@@ -64,8 +75,7 @@ impl Over {
 
     /// Returns the results for the rows of one key and one millisecond, in their order.
     pub(in crate::views) fn apply(&self, key: &[u8], rows: &[Row], pasts: &mut Vec<Past>) -> Result<Vec<Row>> {
-        let mut rows = Vec::from_iter(rows.iter().map(|row| place(&self.order, row)));
-        rows.sort_unstable();
+        let rows = placed(&self.order, rows);
         let mut results = Vec::from_iter(rows.iter().map(|(place, start)| Row::of(&[key, &place[*start..]])));
         pasts.resize_with(self.figures.len(), Past::default);
         for ((figure, arguments), past) in self.figures.iter().zip(pasts) {

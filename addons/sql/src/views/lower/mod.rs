@@ -121,6 +121,7 @@ impl<'g> Lowering<'_, 'g> {
             Step::Join(join) => self.join(&node.inputs, join, needed),
             Step::Top(top) => self.top(&node.inputs[0], top, needed),
             Step::Over(over) => self.over(&node.inputs[0], over, needed),
+            Step::Pattern(pattern) => self.pattern(&node.inputs[0], pattern),
             Step::Window(window) => self.hold(&node.inputs[0], window, None, needed),
         }
     }

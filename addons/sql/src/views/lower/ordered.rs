@@ -1,4 +1,4 @@
-//! Steps that take rows in the order of their event times: running figures, `order by`, and joins within an interval.
+//! Steps that take rows in the order of their event times: running figures, patterns, `order by`, and joins within an interval.
 
 use datafusion::error::Result;
 use millpond::event::EventStream;
@@ -10,10 +10,12 @@ use super::windows::TimeColumn;
 use super::{Facts, Flow, Lowering};
 use crate::views::keys::join::{self, Kind};
 use crate::views::keys::over::{self, Past};
+use crate::views::keys::pattern::{self, Progress};
 use crate::views::plan::Node;
 use crate::views::plan::columns::{Id, Ids};
 use crate::views::plan::intervals::Interval;
 use crate::views::plan::over::Over;
+use crate::views::plan::patterns::{Condition, Pattern, Term};
 use crate::views::plan::translate::Order;
 use crate::views::row::{self, Cells, NULL, Row};
 
@@ -86,13 +88,71 @@ impl<'g> Lowering<'_, 'g> {
         Ok(self.timed(rows, [key, rest, results].concat(), stage.facts))
     }
 
+    pub(super) fn pattern(&mut self, input: &Node, pattern: &Pattern) -> Result<Flow<'g>> {
+        let Pattern { automaton, skip, within_ms, partition, order, conditions, measured } = pattern;
+        let read = conditions.iter().flat_map(|condition| match condition {
+            Condition::Always => Vec::new(),
+            Condition::Column(id) => vec![*id],
+            Condition::Terms(terms, _) => terms.iter().map(|term| term.argument).collect(),
+        });
+        let rest = self.columns.sorted(read.chain(measured.iter().map(|term| term.argument)));
+        let used = partition.iter().chain(&rest).copied().chain(order.iter().map(|(id, _)| *id)).collect();
+        let flow = self.lower(input, &used)?;
+        let cell = |id: Id| rest.iter().position(|own| *own == id).expect("it was added above");
+        let placed = |terms: &[Term]| {
+            let term =
+                |&Term { reading, variable, argument, .. }| pattern::Term { reading, variable, cell: cell(argument) };
+            Vec::from_iter(terms.iter().map(term))
+        };
+        let results = |terms: &[Term]| Vec::from_iter(terms.iter().map(|term| term.result));
+        let (mut tests, mut meanings) = (Vec::new(), Vec::new());
+        for condition in conditions {
+            let (test, meaning) = match condition {
+                Condition::Always => (pattern::Condition::Always, 0),
+                Condition::Column(id) => (pattern::Condition::Cell(cell(*id)), self.columns.meanings(&[*id])[0]),
+                Condition::Terms(terms, test) => {
+                    let compiled = self.test(std::slice::from_ref(test), &results(terms))?;
+                    (pattern::Condition::Terms(placed(terms), compiled), self.columns.meaning_of(test)?)
+                }
+            };
+            tests.push(test);
+            meanings.push(meaning);
+        }
+        let settings = (automaton, skip, within_ms, meanings, placed(measured));
+        let (peers, stage) =
+            self.peers(("pattern", "`match_recognize`"), &settings, flow, order, [partition, &rest])?;
+        let operator = pattern::Pattern::new(automaton.clone(), tests, placed(measured), *skip, *within_ms);
+        let (name, order) = (format!("{}-attempts", stage.name), Vec::from_iter(order.iter().map(|by| by.1)));
+        let rows = peers.map_with_state(&name, move |time_ms, key, rows, state: &mut State<'_, Progress>| {
+            let mut progress = state.get_mut().map(std::mem::take).unwrap_or_default();
+            let (before_ms, rows) = (operator.due_ms(&progress), over::sorted(&order, &rows.unwrap_or_default()));
+            let matches = or_fail(operator.advance(key, &mut progress, time_ms, rows));
+            let due_ms = operator.due_ms(&progress);
+            if progress.is_empty() {
+                state.remove()
+            } else {
+                state.update(progress)
+            }
+            if due_ms != before_ms {
+                before_ms.into_iter().for_each(|at_ms| state.cancel_timer(at_ms));
+                due_ms.into_iter().for_each(|at_ms| state.set_timer(at_ms));
+            }
+            Some(matches).filter(|matches| !matches.is_empty())
+        });
+        let rows = rows.hidden().flat_map(|rows| rows).screened(&name, |row| row);
+        Ok(self.timed(
+            rows,
+            [partition.clone(), results(measured)].concat(),
+            Facts { bounds: Vec::new(), ..stage.facts },
+        ))
+    }
+
     /// Returns the rows in an order that begins with their event time. The flow has its columns.
     pub(in crate::views) fn sort(&mut self, flow: Flow<'g>, order: &Order) -> Result<Flow<'g>> {
         let (columns, rest) = (flow.columns.clone(), self.columns.sorted(flow.columns.clone()));
         let (peers, stage) = self.peers(("order", "`order by` without `limit`"), &(), flow, order, [&[], &rest])?;
-        let operator =
-            over::Over { order: order.iter().map(|(_, direction)| *direction).collect(), figures: Vec::new() };
-        let rows = peers.flat_map(move |(_, rows)| or_fail(operator.apply(&[], &rows, &mut Vec::new())));
+        let order = Vec::from_iter(order.iter().map(|(_, direction)| *direction));
+        let rows = peers.flat_map(move |(_, rows)| over::sorted(&order, &rows));
         self.pick(self.timed(rows.screened(&stage.name, |row| row), rest, stage.facts), &columns)
     }
 

@@ -223,7 +223,7 @@ impl<'g> Lowering<'_, 'g> {
         self.filter(self.run(stage, operator, columns)?, after)
     }
 
-    fn test(&self, conditions: &[Expr], columns: &[Id]) -> Result<join::Test> {
+    pub(super) fn test(&self, conditions: &[Expr], columns: &[Id]) -> Result<join::Test> {
         let schema = self.columns.schema(columns);
         let condition = Formula::all(conditions, schema.clone())?;
         Ok(Box::new(move |pairs| {

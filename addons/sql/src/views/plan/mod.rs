@@ -1,12 +1,14 @@
 //! The plan of a view. The text decides it, and DataFusion's optimizer never does, because the plan decides what is stored.
 //!
-//! `translate` makes it of DataFusion's analysed plan, with `subqueries`, `over` and `windows`. `conditions` has the few rules that move
+//! `translate` makes it of DataFusion's analysed plan, with `subqueries`, `over`, `windows` and `patterns`. `conditions` has the few rules that move
 //! filters, `unique` finds keys, and `intervals` the bounds of joins.
 
 pub(super) mod columns;
 pub(super) mod conditions;
 pub(super) mod intervals;
 pub(super) mod over;
+pub(super) mod patterns;
+pub(super) mod recognize;
 mod subqueries;
 pub(super) mod translate;
 mod unique;
@@ -27,7 +29,7 @@ pub(super) fn unsupported<T>(what: impl Display) -> Result<T> {
     plan_err!("a view does not support {what}")
 }
 
-/// A step and its inputs. Only an aggregate, a union and the right side of a mark hide the columns below them.
+/// A step and its inputs. Only an aggregate, a pattern, a union and the right side of a mark hide the columns below them.
 #[derive(Clone)]
 pub(super) struct Node {
     pub(super) step: Step,
@@ -53,6 +55,7 @@ pub(super) enum Step {
     Join(Join),
     Top(Top),
     Over(over::Over),
+    Pattern(patterns::Pattern),
     Window(windows::Window),
 }
 
@@ -93,6 +96,9 @@ impl Node {
             Step::Aggregate(groups) => (groups.calls.iter().map(|call| call.0).chain(groups.keys.clone()).collect(), 0),
             Step::Join(_) => (Vec::new(), 2),
             Step::Over(over) => (over.figures.iter().map(|figure| figure.0).collect(), 1),
+            Step::Pattern(pattern) => {
+                (pattern.measured.iter().map(|term| term.result).chain(pattern.partition.clone()).collect(), 0)
+            }
             Step::Window(window) => (window.bounds.into(), 1),
         };
         self.inputs[..passed].iter().flat_map(Node::columns).chain(own).collect()

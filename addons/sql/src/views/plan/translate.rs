@@ -12,6 +12,7 @@ use datafusion::logical_expr::{
 
 use super::columns::{Columns, Id, Ids, column, ids_in};
 use super::conditions::whole_number;
+use super::recognize::mark;
 use super::windows::{Bound, Window};
 use super::{Aggregate, Join, Node, Step, Top, unsupported};
 use crate::engine::sets::counts_duplicates;
@@ -140,7 +141,12 @@ impl Translator<'_> {
     }
 
     fn project(&mut self, projection: &logical::Projection, node: &mut Node, scope: &Scope) -> Result<Vec<Id>> {
-        let Some((&Bound { size_ms, slide_ms, calendar, .. }, time)) = projection.expr.last().and_then(Bound::of)
+        if let Some((last, shown)) = projection.expr.split_last()
+            && let Some(clauses) = mark(last)
+        {
+            return self.pattern(clauses, shown, node, scope);
+        }
+        let Some((&Bound { size_ms, slide_ms, calendar, .. }, [time, ..])) = projection.expr.last().and_then(mark)
         else {
             return self.values(&projection.expr, node, scope);
         };
@@ -337,7 +343,7 @@ impl Translator<'_> {
         expressions.iter().map(|expression| self.value(expression, node, scope)).collect()
     }
 
-    fn value(&mut self, expression: &Expr, node: &mut Node, scope: &Scope) -> Result<Id> {
+    pub(super) fn value(&mut self, expression: &Expr, node: &mut Node, scope: &Scope) -> Result<Id> {
         let expression = self.expression(expression, node, scope)?;
         if !ids_in(&expression).is_subset(&node.columns()) {
             return unsupported("a column of an outer query anywhere but in the `where` of its subquery");

@@ -39,7 +39,7 @@ impl Node {
                     kind => kind == Kind::Inner && below(1) && has_one_partner(0),
                 }
             }
-            Step::Unnest { .. } | Step::Union(_) | Step::Window(_) => false,
+            Step::Unnest { .. } | Step::Union(_) | Step::Window(_) | Step::Pattern(_) => false,
         }
     }
 

@@ -14,6 +14,7 @@ use datafusion::sql::sqlparser::parser::Parser;
 use datafusion::sql::sqlparser::tokenizer::{Token, Tokenizer};
 
 use super::columns::Id;
+use super::recognize::WITHIN;
 
 const FUNCTIONS: [&str; 3] = ["tumble", "hop", "session"];
 const HOUR_MS: u64 = 3_600_000;
@@ -40,24 +41,33 @@ pub(in crate::views) enum Calendar {
     Months,
 }
 
-/// Turns the table of `tumble(bids, ...)` or `tumble(table bids, ...)` into a subquery, where DataFusion looks for tables.
-pub(in crate::views) fn with_subqueries(sql: &str) -> String {
+/// Rewrites what the parser does not know.
+///
+/// The table of `tumble(bids, ...)` or `tumble(table bids, ...)` becomes a subquery, where DataFusion looks for tables. The `within` of a
+/// pattern becomes a definition.
+pub(in crate::views) fn rewritten(sql: &str) -> String {
     let mut tokens = Tokenizer::new(&GenericDialect, sql).tokenize_with_location().unwrap_or_default();
     tokens.retain(|token| !matches!(token.token, Token::Whitespace(_)));
     let mut lines = Vec::from_iter(sql.split('\n').map(|line| Vec::from_iter(line.chars().map(String::from))));
-    for five in tokens.windows(5) {
-        let text = |at: usize| five[at].token.to_string().to_lowercase();
+    let texts = Vec::from_iter(tokens.iter().map(|token| token.token.to_string().to_lowercase()));
+    for first in 0..tokens.len() {
+        let text = |at: usize| texts.get(first + at).map_or("", String::as_str);
+        let mut replace = |at: usize, new: &str| {
+            let start = tokens[first + at].span.start;
+            let old = &mut lines[start.line as usize - 1][start.column as usize - 1..][..text(at).len()];
+            old.fill(String::new());
+            old[0] = new.into();
+        };
         let name = if text(2) == "table" { 3 } else { 2 };
-        if FUNCTIONS.contains(&&*text(0)) && text(1) == "(" && text(name + 1) == "," {
-            let mut replace = |at: usize, characters: usize, new: &str| {
-                let start = five[at].span.start;
-                let old = &mut lines[start.line as usize - 1][start.column as usize - 1..][..characters];
-                old.fill(String::new());
-                old[0] = new.into();
-            };
-            replace(1, 1, "((select * from ");
-            (2..name).for_each(|at| replace(at, "table".len(), ""));
-            replace(name + 1, 1, "),");
+        if FUNCTIONS.contains(&text(0)) && text(1) == "(" && text(name + 1) == "," {
+            replace(1, "((select * from ");
+            (2..name).for_each(|at| replace(at, ""));
+            replace(name + 1, "),");
+        } else if [text(0), text(1), text(2)] == [")", "within", "interval"]
+            && let Some(define) = (4..6).find(|at| text(*at) == "define")
+        {
+            replace(1, &format!("define {WITHIN} as"));
+            replace(define, ",");
         }
     }
     Vec::from_iter(lines.iter().map(|line| line.concat())).join("\n")
@@ -151,7 +161,7 @@ fn plain(argument: &FunctionArg) -> Option<&ast::Expr> {
     }
 }
 
-fn milliseconds(interval: Expr) -> Result<u64> {
+pub(super) fn milliseconds(interval: Expr) -> Result<u64> {
     if let Expr::Literal(ScalarValue::IntervalMonthDayNano(Some(interval)), _) = interval {
         let ms = i64::from(interval.days) * 86_400_000 + interval.nanoseconds / 1_000_000;
         if interval.months == 0 && interval.nanoseconds % 1_000_000 == 0 && (1..=100_000 * 86_400_000).contains(&ms) {
@@ -171,17 +181,6 @@ pub(super) struct Bound {
     pub(super) calendar: Option<Calendar>,
     of: DataType,
     signature: Signature,
-}
-
-impl Bound {
-    /// Returns the settings and the time, if an expression is a bound.
-    pub(super) fn of(expression: &Expr) -> Option<(&Bound, &Expr)> {
-        match expression {
-            Expr::Alias(alias) => Bound::of(&alias.expr),
-            Expr::ScalarFunction(call) => call.func.inner().downcast_ref::<Bound>().zip(call.args.first()),
-            _ => None,
-        }
-    }
 }
 
 impl ScalarUDFImpl for Bound {

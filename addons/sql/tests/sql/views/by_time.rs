@@ -16,7 +16,7 @@ use super::setting;
 use crate::assert_contains;
 
 #[derive(Clone, Debug, Serialize, Deserialize)]
-struct Event {
+pub(super) struct Event {
     k: Option<String>,
     v: Option<i64>,
     ts: DateTime<Utc>,
@@ -26,7 +26,7 @@ struct Event {
 /// Its watermark closes all others. Results with its value are left out.
 const LAST: i64 = 999_999;
 
-fn event(k: impl Into<Option<&'static str>>, v: impl Into<Option<i64>>, second: i64) -> Event {
+pub(super) fn event(k: impl Into<Option<&'static str>>, v: impl Into<Option<i64>>, second: i64) -> Event {
     let ts = DateTime::from_timestamp(second, 0).unwrap();
     Event { k: k.into().map(String::from), v: v.into(), ts, ms: ts.timestamp_millis() }
 }
@@ -37,7 +37,7 @@ fn events<'g>(graph: &Graph<'g>, name: &str) -> EventStream<'g, Event> {
     source.event_time(&format!("{name}-time"), |event| event.ms as u64, watermarks)
 }
 
-fn pipeline(graph: &Graph<'_>, queries: &[String]) -> Result<()> {
+pub(super) fn pipeline(graph: &Graph<'_>, queries: &[String]) -> Result<()> {
     let (e, s) = (events(graph, "e"), events(graph, "s"));
     e.clone().union(s.clone()).into_stream().count().sink("all", Collection::new().sink());
     for (at, query) in queries.iter().enumerate() {
@@ -47,7 +47,7 @@ fn pipeline(graph: &Graph<'_>, queries: &[String]) -> Result<()> {
     Ok(())
 }
 
-fn pond(queries: &[&str]) -> TestPond {
+pub(super) fn pond(queries: &[&str]) -> TestPond {
     let queries = Vec::from_iter(queries.iter().map(|query| query.to_string()));
     TestPond::new(move |graph| pipeline(graph, &queries))
 }
@@ -58,7 +58,7 @@ fn output(pond: &mut TestPond, sink: &str) -> Vec<String> {
 }
 
 /// Feeds `size` events of each input to each batch, with a crash after every second one. Returns the rows of each query in their order.
-fn run(queries: &[&str], e: &[Event], s: &[Event], size: usize) -> Vec<Vec<String>> {
+pub(super) fn run(queries: &[&str], e: &[Event], s: &[Event], size: usize) -> Vec<Vec<String>> {
     let (mut pond, mut inputs) = (pond(queries), [e.chunks(size), s.chunks(size)]);
     for batch in 0..e.len().max(s.len()).div_ceil(size) {
         for (name, chunks) in ["e", "s"].into_iter().zip(&mut inputs) {

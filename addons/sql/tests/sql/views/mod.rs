@@ -1,13 +1,14 @@
 //! Views. `program` is the pipeline of most tests, and `queries` and `history` generate its queries and its input.
 //!
 //! `oracle` compares with DuckDB after each batch, and `processes` after kills and in a cluster. `hard_cases` has results that are easy to
-//! get wrong, `by_time` those over event time, and `lives` starts, edits and removes views.
+//! get wrong, `by_time` and `patterns` those over event time, and `lives` starts, edits and removes views.
 
 mod by_time;
 mod hard_cases;
 mod history;
 mod lives;
 mod oracle;
+mod patterns;
 mod processes;
 mod program;
 mod queries;
