@@ -32,8 +32,10 @@ const SALES: [&[(u64, &str, i64, i64)]; 4] = [
     &[(5, "c", 50, 99)],
 ];
 
-/// Each query, and its result after all batches.
-const VIEWS: [(&str, &[(&str, f64)]); 8] = [
+/// A query, and its result after all batches.
+type Query = (&'static str, &'static [(&'static str, f64)]);
+
+const VIEWS: [Query; 8] = [
     ("select shop, sum(round(price * 1.19, 2)) from sales group by shop", &[("a", 141.62), ("b\0", 3.27), ("c", 1.79)]),
     (
         "select shop, max(price) + count(distinct tags) from newest group by shop",
@@ -62,10 +64,35 @@ const VIEWS: [(&str, &[(&str, f64)]); 8] = [
     ),
 ];
 
+/// Their joins do not retain the sales.
+const BY_TIME: [Query; 4] = [
+    (
+        "select shop, sum(x) from (select shop, sum(price) over w + lag(price, 1, 0) over w \
+         + max(price) over (w range interval '3 seconds' preceding) as x from sales window w as (partition by shop order by sold)) \
+         group by shop",
+        &[("a", 557.0), ("b\0", 5.0), ("c", 2.0)],
+    ),
+    (
+        "select o.shop, count(*) + 10 * count(s.id) from sales o left join sales s \
+         on o.shop = s.shop and s.sold > o.sold and s.sold <= o.sold + interval '3 seconds' group by o.shop",
+        &[("a", 23.0), ("b\0", 12.0), ("c", 1.0)],
+    ),
+    (
+        "select o.shop, count(*) from sales o join sales s \
+         on o.shop = s.shop and s.sold > o.sold and s.sold <= o.sold + interval '3 seconds' group by o.shop",
+        &[("a", 2.0), ("b\0", 1.0)],
+    ),
+    (
+        "select shop, sum(total) from sales match_recognize (partition by shop order by sold measures sum(price) as total \
+         pattern (S U D) within interval '1' minute define U as price > prev(price), D as price < prev(price)) group by shop",
+        &[("a", 119.0)],
+    ),
+];
+
 const BEGIN_MS: u64 = 1_800_000_000_000;
 
 /// Runs two batches, and returns the rows of each view. A kill leaves only the first one in a checkpoint.
-fn run(directory: &Path, first: usize, ending: Ending) -> Vec<BTreeMap<String, f64>> {
+fn run(queries: &[Query], directory: &Path, first: usize, ending: Ending) -> Vec<BTreeMap<String, f64>> {
     let time = |batch: usize| BatchTime::from_ms(BEGIN_MS + (100 + 3 * first + batch) as u64 * 1000);
     let (clock, (pusher, source)) = (Arc::new(ManualClock::at_ms(time(0).as_ms())), channel::<Sale>());
     let builder = crate::upgrade::api::builder("views");
@@ -77,9 +104,9 @@ fn run(directory: &Path, first: usize, ending: Ending) -> Vec<BTreeMap<String, f
             graph.source("in", source).event_time("time", |sale| sale.sold.timestamp_millis() as u64, watermarks);
         let newest = sales.clone().key_by(|sale| sale.id).into_stream().into_table("newest");
         let mut updates = Vec::new();
-        for (number, (sql, _)) in VIEWS.iter().enumerate() {
-            let views =
-                Views::new().events("sales", sales.clone())?.retain_forever("sales").table("newest", &newest)?;
+        for (number, (sql, _)) in queries.iter().enumerate() {
+            let views = Views::new().events("sales", sales.clone())?.table("newest", &newest)?;
+            let views = if queries == BY_TIME { views } else { views.retain_forever("sales") };
             let table = views.view::<(String, f64)>(&format!("v{number}"), sql)?.key(["shop"])?.table::<String>()?;
             updates.push(table.updates());
         }
@@ -117,7 +144,7 @@ fn run(directory: &Path, first: usize, ending: Ending) -> Vec<BTreeMap<String, f
         assert_eq!(rows.batch(), time(2));
         rows.into_inner().into_iter().flatten().collect()
     };
-    let rows = (0..VIEWS.len()).map(rows).collect();
+    let rows = (0..queries.len()).map(rows).collect();
     running.stop_gracefully().unwrap();
     rows
 }
@@ -125,7 +152,7 @@ fn run(directory: &Path, first: usize, ending: Ending) -> Vec<BTreeMap<String, f
 const SCENARIO: Scenario = Scenario {
     name: "sql-views",
     covers: &["view"],
-    program: &|child| drop(run(Path::new("."), 0, child.ending)),
+    program: &|child| drop(run(&VIEWS, Path::new("."), 0, child.ending)),
     write: &|fixture| {
         fixture.run(fixture.ending, &[]);
         fs::remove_dir_all(fixture.path("pond/live")).expect("every start deletes it");
@@ -137,11 +164,33 @@ const SCENARIO: Scenario = Scenario {
             crate::state::text(&StateTables::new(fixture.path("pond")).unwrap(), Format::Csv, later).unwrap(),
             "n\n2\n"
         );
-        for (rows, (sql, expected)) in run(fixture.directory(), 2, Ending::Stopped).iter().zip(VIEWS) {
-            assert_eq!(Vec::from_iter(rows.iter().map(|(shop, value)| (&**shop, *value))), expected, "{sql}");
-        }
+        resume(&VIEWS, fixture.directory());
     },
 };
+
+const OVER_TIME: Scenario = Scenario {
+    name: "sql-views-by-time",
+    covers: &["event::left_join_if"],
+    program: &|child| drop(run(&BY_TIME, Path::new("."), 0, child.ending)),
+    resume: &|fixture| resume(&BY_TIME, fixture.directory()),
+    ..SCENARIO
+};
+
+fn resume(queries: &[Query], directory: &Path) {
+    for (rows, (sql, expected)) in run(queries, directory, 2, Ending::Stopped).iter().zip(queries) {
+        assert_eq!(Vec::from_iter(rows.iter().map(|(shop, value)| (&**shop, *value))), *expected, "{sql}");
+    }
+}
+
+#[test]
+fn views_by_time_continue_after_a_kill() {
+    OVER_TIME.test(Ending::Killed);
+}
+
+#[test]
+fn views_by_time_continue_after_a_stop() {
+    OVER_TIME.test(Ending::Stopped);
+}
 
 #[test]
 fn views_continue_after_a_kill() {

@@ -264,8 +264,12 @@ impl ScalarUDFImpl for Read {
     fn return_type(&self, arguments: &[DataType]) -> Result<DataType> {
         Ok(match (&*self.function, &arguments[0]) {
             ("count", _) => DataType::Int64,
-            ("sum", DataType::Decimal128(_, places)) => DataType::Decimal128(38, *places),
-            ("avg", DataType::Decimal128(_, places)) => DataType::Decimal128(38, (places + 4).min(38)),
+            ("sum", DataType::Decimal128(_, places) | DataType::Decimal256(_, places)) => {
+                DataType::Decimal256(76, *places)
+            }
+            ("avg", DataType::Decimal128(_, places) | DataType::Decimal256(_, places)) => {
+                DataType::Decimal256(76, places + 4)
+            }
             ("sum", of) if of.is_integer() => DataType::Int64,
             ("sum" | "avg", of) if of.is_integer() || of.is_floating() => DataType::Float64,
             (name @ ("sum" | "avg"), of) => return unsupported(format!("`{name}` of {of} in `match_recognize`")),
