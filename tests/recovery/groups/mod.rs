@@ -163,10 +163,13 @@ fn run_processes(place: &Path, mut dice: Option<Dice>) -> Done {
             if let Some(status) = child.try_wait().expect("a child") {
                 panic!("the process ended, {status}: {}", said());
             }
-            if has_all(&place.join("out")) {
+            // A start publishes the last output of its predecessor. If it is stopped before it is ready, its accumulator still has the
+            // value of the checkpoint.
+            let is_ready = said().lines().any(|line| line == "ready");
+            if is_ready && has_all(&place.join("out")) {
                 break true;
             }
-            if lives_since.is_none() && said().lines().any(|line| line == "ready") {
+            if lives_since.is_none() && is_ready {
                 lives_since = Some(Instant::now());
             }
             if lives_since.is_some_and(|since| since.elapsed() >= life) {
