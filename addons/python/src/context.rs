@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 use std::path::PathBuf;
 use std::sync::Arc;
 
+use millpond::extend::ContextEnd;
 use millpond::objects::ObjectFiles;
 use millpond::{Builder, Cluster, Error, ErrorKind, Graph, InCluster, Result, StateBackend, StreamingContext};
 use pyo3::prelude::*;
@@ -23,7 +24,8 @@ pub(crate) fn start(settings: Bound<'_, PyDict>, nodes: Vec<Py<PyDict>>, rig: Op
     let (py, settings) = (settings.py(), Arguments(settings));
     let raise = |error| raised(py, &error);
     millpond::failpoints::arm_from_env().map_err(raise)?;
-    let is_test = rig.is_some();
+    let (is_test, to_end) = (rig.is_some(), settings.flag("to_end").map_err(raise)?);
+    let start = if to_end { StreamingContext::start_to_end } else { StreamingContext::start };
     let opening = Arc::new(settings.get("opening").map_err(raise)?);
     let describe = move |graph: &Graph<'_>| {
         graph::describe(graph, &nodes, is_test)?;
@@ -33,7 +35,7 @@ pub(crate) fn start(settings: Bound<'_, PyDict>, nodes: Vec<Py<PyDict>>, rig: Op
     };
     if let Some(cluster) = settings.part("cluster").map_err(raise)?.filter(|_| rig.is_none()) {
         let builder = in_cluster(&settings, &cluster).map_err(raise)?;
-        return detached(py, || builder.open(describe)?.start()).map(|running| Running::new(running, true));
+        return detached(py, || start(builder.open(describe)?)).map(|running| Running::new(running, true));
     }
     let store = settings
         .optional::<String>("store")
@@ -55,7 +57,7 @@ pub(crate) fn start(settings: Bound<'_, PyDict>, nodes: Vec<Py<PyDict>>, rig: Op
         }
         opened => opened,
     };
-    detached(py, || context?.start()).map(|running| Running::new(running, false))
+    detached(py, || start(context?)).map(|running| Running::new(running, false))
 }
 
 /// What is needed, its command, and whether it is met.

@@ -20,9 +20,10 @@ pub use engine::types;
 pub use state::{Format, Rows, StateTables};
 pub use tables::Tables;
 pub use traits::{Sql, ToDataFrame, ToRdd};
-pub use views::{Chunk, UntypedView, View, Views};
+pub use views::{Chunk, PlannedView, UntypedView, View, Views};
 
 /// What add-ons and language bindings need, and programs do not. It may change in any release.
 pub mod extend {
     pub use crate::tables::ArrowTables;
+    pub use crate::views::{TableKey, ToKeys};
 }

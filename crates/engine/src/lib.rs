@@ -100,6 +100,7 @@ pub mod extend {
     pub use crate::graph::parts::GraphChanges;
     pub use crate::graph::readings::GraphReadings;
     pub use crate::graph::steps::GraphSteps;
+    pub use crate::handles::end::ContextEnd;
     pub use crate::handles::running::RunningSupervision;
     pub use crate::handles::watch::RunningCheckpoints;
     pub use crate::inspect::state::SavedStateRows;
@@ -127,6 +128,7 @@ pub mod extend {
     pub use crate::operators::tables::TableKeyForms;
     pub use crate::operators::tables::derived::DerivedTable;
     pub use crate::operators::tables::fills::FirstRecord;
+    pub use crate::operators::tables::handles::TableHandles;
     pub use crate::operators::tables::joins::TableJoinParts;
     pub use crate::operators::tables::keyed::MirroredTable;
     pub use crate::operators::tables::versioned::RankedTable;

@@ -1,5 +1,6 @@
 //! The life of a context in its process.
 
+mod end;
 pub(crate) mod forks;
 pub(crate) mod guards;
 pub(crate) mod lifecycle;

@@ -34,9 +34,10 @@ def node_of(plan: Plan, query: str, row_type: Any, streams: Mapping[str, Stream]
         if stream._plan is not plan:
             raise ConfigurationError(f"`{name}` is a stream of another application")
         read = stream._node
-        node.arguments["streams"].append(
-            _sql_input.table(name, _sql_input.row_type_of(read), has_keys=read.operator == "to_table")
-        )
+        declared = _sql_input.row_type_of(read)
+        table = _sql_input.table(name, declared, has_keys=read.operator == "to_table")
+        bind_key = functools.partial(_sql_output.bind, f"the key of `{name}`", declared and declared.key)
+        node.arguments["streams"].append(table | {"bind_key": bind_key})
         for route in read.routes:
             read = Stream(plan, read)._step("filter", route.check_output, can_be_split=False)
         node.more.append(read)

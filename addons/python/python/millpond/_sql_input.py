@@ -124,7 +124,7 @@ def table(name: str, row_type: RowType | None, *, has_keys: bool = False) -> dic
         raise TypeError(
             f"SQL needs the columns of `{name}`. Declare them with .with_columns(YourClass) or .with_columns({{'id': int}})"
         )
-    found, key = _InputColumns(row_type.column_types), None
+    found, key, found_by = _InputColumns(row_type.column_types), None, None
     record = found.record(row_type.row, [1] if has_keys else [], "value", "")
     columns, found.columns = found.columns, []
     names = [column for column, _ in columns]
@@ -135,6 +135,7 @@ def table(name: str, row_type: RowType | None, *, has_keys: bool = False) -> dic
         shown = [column for column in found.columns if column[0] not in names]
         record, columns = ("", "struct", [of_key, record]), shown + columns
         key = list(range(len(shown))) if shown and shown == found.columns and _stays_unique(row_type) else None
+        found_by = [[name for name, _ in columns].index(name) for name, _ in found.columns] or None
     if found._declared:
         raise ValueError(f"column_types names {min(found._declared)!r}, but `{name}` has no such column")
     # Only the rows of a table are read twice.
@@ -143,7 +144,7 @@ def table(name: str, row_type: RowType | None, *, has_keys: bool = False) -> dic
         for at, (column, way) in enumerate(columns if has_keys else [])
         for what, value in _readings(functools.reduce(lambda outer, at: outer[2][at], way, record), f"{name}.{column}").items()
     ]
-    return {"table": name, "record": record, "columns": columns, "key": key, "readings": readings}
+    return {"table": name, "record": record, "columns": columns, "key": key, "found_by": found_by, "readings": readings}
 
 
 def _readings(field: Field, path: str) -> dict[str, str]:

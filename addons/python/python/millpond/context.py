@@ -21,6 +21,7 @@ from millpond import (
     _parquet,
     _parse,
     _process,
+    _results,
     _rows,
     _table_keys,
     _typed,
@@ -33,6 +34,7 @@ from millpond._types import Duration, milliseconds
 from millpond.connectors import Path, Settings, Source, as_list, as_texts
 from millpond.entities import Entities, Entity
 from millpond.errors import ConfigurationError, DeadLetter
+from millpond.events import EventStream
 from millpond.inputs import Channel, Queue, Requests
 from millpond.kafka import Cluster, CoPartitioned, KafkaRecord, KafkaSource, Keyed
 from millpond.legacy.releases import Flags
@@ -369,7 +371,7 @@ class StreamingContext:
             starting.add_done_callback(_abandon)
             raise
 
-    def _start(self, rig: _millpond.Rig | None, loop: asyncio.AbstractEventLoop | None = None) -> Running:
+    def _start(self, rig: _millpond.Rig | None, loop: asyncio.AbstractEventLoop | None = None, *, to_end: bool = False) -> Running:
         _process.prepare()
         nodes, place = self._plan.compile(), os.path.realpath(self._settings["directory"])
         if (earlier := _process.runs.get(place)) is not None:
@@ -387,7 +389,7 @@ class StreamingContext:
         _codec.forget_replaced_classes()
         opening = _opening.Opening(self._parsers)
         self._plan.is_replay, self._plan.is_inherited = opening.is_replay, opening.is_inherited
-        settings, cluster = self._settings | {"opening": opening}, self._settings["cluster"]
+        settings, cluster = self._settings | {"opening": opening, "to_end": to_end}, self._settings["cluster"]
         if cluster and cluster["program_version"] is None:
             settings = settings | {"cluster": cluster | {"program_version": _version.of(self._plan.callers, nodes)}}
         nodes = [node | {"opening": opening} if node["operator"] == "sink" else node for node in nodes]
@@ -397,6 +399,24 @@ class StreamingContext:
         except KeyboardInterrupt:
             starting.add_done_callback(_abandon)
             raise
+
+    @overload
+    def run_to_end(self) -> None: ...
+    @overload
+    def run_to_end[T](self, rows_of: DStream[T] | EventStream[T] | View[T]) -> list[T]: ...
+    def run_to_end(self, rows_of: DStream[Any] | EventStream[Any] | View[Any] | None = None) -> list[Any] | None:
+        """Reads what the sources have now, closes all windows over event time, commits, and returns the rows that this run has made.
+
+        Without event time, the next run continues with new input. With it, the directory refuses further records, which would be late.
+        """
+        results = None if rows_of is None else _results.Results(rows_of)
+        running = self._start(None, to_end=True)
+        try:
+            running.await_termination()
+        except KeyboardInterrupt:
+            running.stop()
+            raise
+        return results and results.rows()
 
     def run(self, ready: Callable[[Running], object] | None = None) -> None:
         """Runs until Ctrl-C or SIGTERM, then commits what was received and returns. A second signal ends it at once, like a crash.

@@ -1,6 +1,6 @@
 """`View`: a query whose result stays up to date."""
 
-from collections.abc import Mapping
+from collections.abc import Callable, Mapping
 from typing import Any
 
 from millpond import _sql
@@ -33,6 +33,11 @@ class View[T]:
         self._node.arguments["retained"] += streams
         return self
 
+    def explain(self, show: Callable[[str], object] = print) -> View[T]:
+        """Shows a line for each operator of the view that keeps state, when the application starts."""
+        self._node.arguments["explain"] = show
+        return self
+
     def table(self) -> Table[Any, T]:
         """Returns the result as a table with the name of the view, which you can serve, mirror or join.
 
@@ -57,6 +62,12 @@ class View[T]:
     def weighted(self) -> DStream[tuple[T, int]]:
         """Returns the changes of each batch: a row, and how many copies of it have come. For a row that has left, that is negative."""
         node = self._add("weighted", name=self._name)
+        node.row_type = None
+        return DStream(self._plan, node)
+
+    def _rows(self) -> DStream[tuple[T, tuple[int, bytes] | None]]:
+        """Like `weighted`, with bytes that equal rows share. The rows of a view that only appends have None."""
+        node = self._add("rows", name=self._name)
         node.row_type = None
         return DStream(self._plan, node)
 

@@ -1,7 +1,10 @@
 //! The operators of SQL: queries on each batch, and views.
 
 use std::rc::Rc;
+use std::sync::Arc;
 
+use arrow_schema::Schema;
+use millpond::datum::Token;
 use millpond::{Datum, Error, Graph, Result};
 use millpond_sql::{Tables, Views};
 use pyo3::prelude::*;
@@ -10,10 +13,12 @@ use pyo3::types::PyDict;
 use super::input::Input;
 use super::output::Output;
 use crate::arguments::Arguments;
+use crate::gil::attach;
 use crate::graph::{Stream, Streams, parts};
+use crate::keys::KeyType;
 use crate::{events, files, keys};
 use millpond::extend::GraphReadings;
-use millpond_sql::extend::ArrowTables;
+use millpond_sql::extend::{ArrowTables, TableKey, ToKeys};
 
 pub(crate) fn apply<'g>(graph: &Graph<'g>, node: &Arguments<'_>, streams: &mut Streams<'g>) -> Result<Stream<'g>> {
     let mut inputs = Vec::new();
@@ -77,23 +82,31 @@ fn view<'g>(
         readings.extend(table.get::<Vec<(usize, String, String)>>("readings")?.into_iter().map(|one| (at, one)));
         let (schema, convert) = (input.schema.clone(), move |records: Vec<Datum>| input.batch(&records));
         views = match stream {
-            Stream::Table(rows) => views.table_as(&name, schema, table.optional("key")?, &rows, move |keys, rows| {
-                convert(keys.iter().zip(&rows).map(|(key, row)| Datum::pair(key, row)).collect())
-            }),
+            Stream::Table(rows) => {
+                let keys = TableKey { unique: table.optional("key")?, found_by: found_by(&table, &schema)? };
+                views.table_as(&name, schema, keys, &rows, move |keys, rows| {
+                    convert(keys.iter().zip(&rows).map(|(key, row)| Datum::pair(key, row)).collect())
+                })
+            }
             Stream::Events(_) | Stream::KeyedEvents(_) => {
                 views.events_as(&name, schema, events::whole(stream)?, convert)
             }
             _ => views.stream_as(&name, schema, stream.records(), convert),
         };
     }
-    let mut view = views.untyped(name, &node.text("query")?)?;
+    let (mut planned, form) = (views.untyped(name, &node.text("query")?)?, node.text("form")?);
+    if let Some(key) = node.optional::<Vec<String>>("key")? {
+        planned = planned.key(key)?;
+    }
+    if let Some(show) = node.optional::<Py<PyAny>>("explain")? {
+        planned = planned.explain(move |text| {
+            attach(|py| _ = show.call1(py, (text,)).map_err(|error| error.write_unraisable(py, None)))
+        });
+    }
+    let view = if matches!(&*form, "stream" | "events") { planned.appending() } else { planned.changing() }?;
     for (_, (_, what, value)) in readings.into_iter().filter(|(input, (column, ..))| view.reads(*input, *column)) {
         graph.reads_as(name, what, &value);
     }
-    if let Some(key) = node.optional::<Vec<String>>("key")? {
-        view = view.key(key)?;
-    }
-    let form = node.text("form")?;
     let key = (form == "table").then(|| view.key_columns()).transpose()?;
     let output = Output::new(&node.function("bind")?, &view.schema(), key)?;
     Ok(match form.as_str() {
@@ -104,11 +117,28 @@ fn view<'g>(
         "stream" => {
             Stream::Records(view.stream()?.try_map(move |rows| output.records(&rows)).flat_map(|records| records))
         }
+        "rows" if view.only_appends() => {
+            let rows = view.stream()?.try_map(move |rows| output.records(&rows)).flat_map(|records| records);
+            Stream::Records(rows.map(|row| Datum::pair(&row, &Datum::default())))
+        }
         _ => {
+            let has_identities = form == "rows";
             let changes = view
                 .weighted()?
                 .try_map(move |chunk| Ok::<_, Error>(output.records(&chunk.rows)?.into_iter().zip(chunk.weights)));
-            Stream::Records(changes.flat_map(|changes| changes.map(|(row, weight)| Datum::pair(&row, &weight.into()))))
+            Stream::Records(changes.flat_map(|changes| changes).map(move |(row, weight)| match has_identities {
+                true => Datum::pair(&row, &Datum::pair(&weight.into(), &Token::Bytes(row.as_bytes()).into())),
+                false => Datum::pair(&row, &weight.into()),
+            }))
         }
     })
+}
+
+/// Returns the positions of the columns of a table's key, and a function that makes keys of them.
+fn found_by(table: &Arguments<'_>, schema: &Schema) -> Result<Option<(Vec<usize>, ToKeys<Datum>)>> {
+    let Some(places) = table.optional::<Vec<usize>>("found_by")? else { return Ok(None) };
+    let columns = Schema::new(Vec::from_iter(places.iter().map(|at| schema.field(*at).clone())));
+    // Only a query that looks for such keys is refused.
+    let Ok(output) = Output::new(&table.function("bind_key")?, &columns, None) else { return Ok(None) };
+    Ok(Some((places, Arc::new(move |keys| output.records(&keys)?.into_iter().map(KeyType::of).collect()))))
 }

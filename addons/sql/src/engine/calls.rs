@@ -17,7 +17,7 @@ use datafusion::logical_expr::{
 
 use super::{decimal, extremes, times, types};
 
-pub(super) static ANY: Signature =
+pub(crate) static ANY: Signature =
     Signature { type_signature: TypeSignature::VariadicAny, volatility: Volatility::Immutable, parameter_names: None };
 
 #[derive(Debug, PartialEq, Eq, Hash)]

@@ -2,15 +2,16 @@
 
 use std::ops::ControlFlow;
 
-use datafusion::common::plan_datafusion_err;
-use datafusion::error::DataFusionError;
+use datafusion::common::{plan_datafusion_err, plan_err};
+use datafusion::error::{DataFusionError, Result};
+use datafusion::logical_expr::planner::{RelationPlanner, RelationPlannerContext, RelationPlanning};
 use datafusion::sql::sqlparser::ast::{
-    Distinct, Expr, Function, FunctionArg, FunctionArgExpr, FunctionArguments, GroupByExpr, Ident, JoinOperator,
+    Array, Distinct, Expr, Function, FunctionArg, FunctionArgExpr, FunctionArguments, GroupByExpr, Ident, JoinOperator,
     NamedWindowDefinition, NamedWindowExpr, ObjectName, OrderBy, OrderByKind, Query, Select, SelectItem, SetExpr,
     TableFactor, TableWithJoins, VisitorMut, WindowSpec, WindowType, visit_expressions,
 };
 
-use super::syntax::take;
+use super::syntax::{function, take};
 
 type Flow = ControlFlow<DataFusionError>;
 
@@ -111,6 +112,13 @@ impl VisitorMut for Clauses {
     }
 
     fn pre_visit_table_factor(&mut self, table: &mut TableFactor) -> Flow {
+        // DataFusion finds no column of the other side within brackets.
+        if let TableFactor::UNNEST { array_exprs, .. } = table
+            && let [list] = &mut array_exprs[..]
+            && let Expr::Array(Array { elem, .. }) = list
+        {
+            *list = function("make_array", std::mem::take(elem));
+        }
         let has_sample =
             matches!(table, TableFactor::Table { sample: Some(_), .. } | TableFactor::Derived { sample: Some(_), .. });
         refuse_if(has_sample, "tablesample", "a condition such as `id % 10 = 0`")
@@ -119,6 +127,20 @@ impl VisitorMut for Clauses {
     fn post_visit_expr(&mut self, value: &mut Expr) -> Flow {
         match value {
             Expr::Function(Function { over: Some(WindowType::WindowSpec(window)), .. }) => self.extend(window),
+            Expr::Function(Function { name, .. }) => {
+                let name = name.to_string().to_lowercase();
+                let instead = match &*name {
+                    "if" | "iif" => "`case when … then … else … end`",
+                    "year" | "month" | "day" | "hour" | "minute" => &format!("`extract({name} from …)`"),
+                    "timestampdiff" | "datediff" => "`extract(epoch from later - earlier)`, which gives seconds",
+                    "regexp_extract" => "`regexp_match(text, pattern)[1]`",
+                    _ => return Flow::Continue(()),
+                };
+                refuse_if(true, &format!("{name}()"), instead)
+            }
+            Expr::AtTimeZone { time_zone, .. } if !matches!(**time_zone, Expr::Value(_)) => {
+                ControlFlow::Break(plan_datafusion_err!("`at time zone` needs a constant, such as 'Europe/Berlin'"))
+            }
             _ => Flow::Continue(()),
         }
     }
@@ -134,6 +156,21 @@ impl VisitorMut for Clauses {
             }
             _ => Flow::Continue(()),
         })
+    }
+}
+
+/// Refuses the patterns that no view has planned.
+#[derive(Debug)]
+pub(super) struct OnlyInViews;
+
+impl RelationPlanner for OnlyInViews {
+    fn plan_relation(&self, relation: TableFactor, _: &mut dyn RelationPlannerContext) -> Result<RelationPlanning> {
+        match relation {
+            TableFactor::MatchRecognize { .. } => {
+                plan_err!("`match_recognize` needs a view of a stream with event time")
+            }
+            other => Ok(RelationPlanning::Original(Box::new(other))),
+        }
     }
 }
 

@@ -7,7 +7,7 @@
 mod as_written;
 mod average;
 mod batch_time;
-mod calls;
+pub(crate) mod calls;
 pub(crate) mod checks;
 mod clauses;
 mod coercion;
@@ -120,7 +120,11 @@ pub(crate) fn session(config: SessionConfig, environment: Arc<RuntimeEnv>) -> Se
     analyzer.push(Arc::new(fractions::RoundOnce));
     state = state
         .with_type_planner(Arc::new(syntax::Planner))
-        .with_relation_planners(vec![Arc::new(column_lists::ColumnLists), Arc::new(uniqueness::Enclosed)])
+        .with_relation_planners(vec![
+            Arc::new(column_lists::ColumnLists),
+            Arc::new(uniqueness::Enclosed),
+            Arc::new(clauses::OnlyInViews),
+        ])
         .with_analyzer_rules(analyzer)
         .with_analyzer_rule(Arc::new(frames::OwnFrames))
         .with_optimizer_rules(optimizer::rules());

@@ -127,8 +127,8 @@ pub(super) fn take(expression: &mut ast::Expr) -> ast::Expr {
     std::mem::replace(expression, ast::Expr::value(ast::Value::Null))
 }
 
-pub(super) fn function<const N: usize>(name: &str, arguments: [ast::Expr; N]) -> ast::Expr {
-    let args = arguments.map(|argument| ast::FunctionArg::Unnamed(argument.into())).into();
+pub(super) fn function(name: &str, arguments: impl IntoIterator<Item = ast::Expr>) -> ast::Expr {
+    let args = arguments.into_iter().map(|argument| ast::FunctionArg::Unnamed(argument.into())).collect();
     ast::Expr::Function(ast::Function {
         name: vec![ast::Ident::new(name)].into(),
         args: ast::FunctionArguments::List(ast::FunctionArgumentList {

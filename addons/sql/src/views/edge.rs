@@ -149,6 +149,17 @@ impl<'g> Edge<'g> {
         }
     }
 
+    /// Calls `check` with the key and the event time of each row, if it has one.
+    pub(super) fn check_times(self, split: Split, check: impl Fn(&Row, u64) + Send + Sync + 'static) -> Self {
+        let Edge::Timed(events) = self else { return self };
+        let timed = events.map_with_time(|time_ms, event| (time_ms, event));
+        Edge::Timed(timed.try_map_chunks(for_some(move |timed: Vec<(u64, Event)>| {
+            let (times, events): (Vec<_>, Vec<_>) = timed.into_iter().unzip();
+            split.apply(together(&events)?)?.iter().for_each(|(key, (_, at))| check(key, times[*at as usize]));
+            Ok(events)
+        })))
+    }
+
     pub(super) fn union(self, other: Self) -> Self {
         match (self, other) {
             (Edge::Timed(one), Edge::Timed(other)) => Edge::Timed(one.union(other)),

@@ -1,7 +1,8 @@
 //! [`Views`]: queries whose results stay up to date.
 //!
 //! Layers, from the lowest: `row` and `arrays` store values, and `keys` applies changes to one key. `edge` and `formula` carry and
-//! compute columns. `plan` decides what is stored, `lower` builds its operators, and `view` makes a table or a stream of them.
+//! compute columns, and `table_rows` finds rows. `plan` decides what is stored, `lower` builds its operators when `planned` knows the form
+//! of the result, and `view` makes a table or a stream of them.
 
 mod arrays;
 mod edge;
@@ -9,10 +10,13 @@ mod formula;
 mod keys;
 mod lower;
 mod plan;
+mod planned;
 mod row;
+mod table_rows;
 mod view;
 
 use std::fmt;
+use std::rc::Rc;
 use std::sync::Arc;
 
 use datafusion::arrow::array::RecordBatch;
@@ -26,17 +30,22 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 
 use crate::engine::{self, Table, checks, failed, refused};
-use crate::records::Input;
-use millpond::extend::DerivedTable;
+use crate::records::{Input, Mapping};
+use millpond::extend::{DerivedTable, TableHandles};
 
 use crate::tables::Tables;
 use edge::Edge;
-use lower::{Facts, Lowering};
+use lower::Facts;
 use plan::columns::digest;
+use plan::spelling::Words;
 use plan::translate::{Declared, translate};
-use plan::{Step, recognize, windows};
+use plan::{look_ups, recognize, windows};
+use planned::Read;
+use table_rows::{ToColumns, Typed};
 
 pub use edge::Chunk;
+pub use planned::PlannedView;
+pub use table_rows::{TableKey, ToKeys};
 pub use view::{UntypedView, View};
 
 /// The inputs of a view: a query whose result equals, after each batch, that over all input so far.
@@ -54,7 +63,7 @@ pub use view::{UntypedView, View};
 #[must_use = "inputs do nothing before `view`"]
 pub struct Views<'g> {
     declared: Vec<Declared>,
-    inputs: Vec<(Edge<'g>, Facts)>,
+    inputs: Vec<Read<'g>>,
     retained: Vec<String>,
 }
 
@@ -108,12 +117,14 @@ impl<'g> Views<'g> {
     pub fn table<K: Key + Clone, R: Value>(self, name: &str, table: &MaterializedTable<'g, K, R>) -> Result<Self> {
         let (keys, rows) = (Input::of::<K>()?, Input::of::<R>()?);
         let (mut fields, mut shown, are_named) = (Vec::new(), Vec::new(), keys.are_named());
+        let mut names = Vec::new();
         for (at, field) in keys.schema().fields().iter().enumerate() {
             let name = if are_named[at] {
                 field.name().clone()
             } else {
                 format!("key{}", field.name().trim_end_matches("value"))
             };
+            names.push(name.clone());
             if rows.schema().index_of(&name).is_err() {
                 fields.push(Arc::new((**field).clone().with_name(name)));
                 shown.push(at);
@@ -121,7 +132,10 @@ impl<'g> Views<'g> {
         }
         let schema = Arc::new(Schema::new([&fields[..], rows.schema().fields()].concat()));
         let key = (shown.len() == are_named.len()).then(|| shown.clone());
-        Ok(self.table_as(name, schema.clone(), key, table, move |of_keys, of_rows| {
+        let places = names.iter().filter_map(|name| schema.index_of(name).ok()).collect::<Vec<_>>();
+        let of_key = Mapping::new::<K>(&schema.project(&places).map_err(failed)?).ok();
+        let found_by = of_key.map(|of_key| (places, Arc::new(move |columns| of_key.to_records(&[columns])) as _));
+        Ok(self.table_as(name, schema.clone(), TableKey { unique: key, found_by }, table, move |of_keys, of_rows| {
             let of_keys = to_batch(&keys, &of_keys)?.project(&shown).map_err(failed)?;
             arrays::batch(&schema, [of_keys.columns(), to_batch(&rows, &of_rows)?.columns()].concat(), of_rows.len())
                 .map_err(failed)
@@ -137,8 +151,8 @@ impl<'g> Views<'g> {
     /// Plans a query whose rows fill a `T`, as in [`Sql::sql`](crate::Sql::sql). `name` identifies its state in checkpoints.
     ///
     /// # Errors
-    /// [`Configuration`](millpond::ErrorKind::Configuration) if the query is invalid, if a view cannot compute it, or if its result
-    /// does not fit `T`. If an edit does not fit the stored state, `open` fails.
+    /// [`Configuration`](millpond::ErrorKind::Configuration) if the query is invalid, or if its result does not fit `T`. Choosing the form of
+    /// the result refuses what a view cannot keep. If an edit does not fit the stored state, `open` fails.
     pub fn view<T: DeserializeOwned + Send + 'static>(self, name: &str, sql: &str) -> Result<View<'g, T>> {
         View::of(self.untyped(name, sql)?)
     }
@@ -176,44 +190,49 @@ impl<'g> Views<'g> {
         mut self,
         name: &str,
         schema: SchemaRef,
-        key: Option<Vec<usize>>,
+        TableKey { unique: key, found_by }: TableKey<K>,
         table: &MaterializedTable<'g, K, R>,
         convert: impl Fn(Vec<K>, Vec<R>) -> Result<RecordBatch> + Send + Sync + 'static,
     ) -> Self {
+        let to_columns: ToColumns<K, R> = Arc::new(convert);
+        let (convert, (found_by, to_keys)) = (to_columns.clone(), found_by.unzip());
         let edge = Edge::of_records(table.weighted(), move |changes| {
             let (keys, (rows, weights)) = changes.into_iter().collect();
             Ok(Chunk { rows: convert(keys, rows)?, weights })
         });
-        self.declared.push(Declared { name: name.into(), schema, key });
-        self.inputs.push((
-            edge,
-            Facts { definition: [digest(&("table", name, table.schema_version()))].into(), ..Facts::default() },
-        ));
+        let facts = Facts { definition: [digest(&("table", name, table.schema_version()))].into(), ..Facts::default() };
+        let rows = to_keys.map(|to_keys| Rc::new(Typed { table: table.handle(), to_columns, to_keys }) as _);
+        self.declared.push(Declared { name: name.into(), schema, key, found_by });
+        self.inputs.push(Read { edge, facts, table: rows });
         self
     }
 
     fn appending(mut self, name: &str, schema: SchemaRef, edge: Edge<'g>) -> Self {
         let definition = [digest(&("stream", name))].into();
-        self.declared.push(Declared { name: name.into(), schema, key: None });
-        self.inputs
-            .push((edge, Facts { only_appends: true, endless: Some(name.into()), definition, ..Facts::default() }));
+        self.declared.push(Declared { name: name.into(), schema, key: None, found_by: None });
+        let facts = Facts { only_appends: true, endless: Some(name.into()), definition, ..Facts::default() };
+        self.inputs.push(Read { edge, facts, table: None });
         self
     }
 
     /// Plans a view whose rows have no Rust type.
-    pub fn untyped(self, name: &str, sql: &str) -> Result<UntypedView<'g>> {
+    pub fn untyped(self, name: &str, sql: &str) -> Result<PlannedView<'g>> {
         self.build(name, sql).map_err(|error| error.context(format!("view `{name}`")))
     }
 
-    fn build(self, name: &str, sql: &str) -> Result<UntypedView<'g>> {
+    fn build(self, name: &str, sql: &str) -> Result<PlannedView<'g>> {
         let Views { declared, mut inputs, retained } = self;
         for stream in retained {
             let unknown =
                 || Error::configuration(format!("retain_forever names `{stream}`, which is no input of the view"));
-            inputs[declared.iter().position(|input| input.name == stream).ok_or_else(unknown)?].1.endless = None;
+            inputs[declared.iter().position(|input| input.name == stream).ok_or_else(unknown)?].facts.endless = None;
         }
-        let session = Tables::new().session()?;
-        session.register_relation_planner(Arc::new(windows::Planner)).map_err(refused)?;
+        checks::size(sql).map_err(refused)?;
+        let (session, words) = (Tables::new().session()?, Words::of(sql));
+        session.register_udf(look_ups::AsOf.into());
+        session
+            .register_relation_planner(Arc::new(windows::Planner { adds_time: words.name_window_time() }))
+            .map_err(refused)?;
         session.register_relation_planner(Arc::new(recognize::Planner)).map_err(refused)?;
         for (origin, Declared { name, schema, .. }) in declared.iter().enumerate() {
             let table = Table { origin, name: name.clone(), schema: schema.clone(), projection: None };
@@ -221,8 +240,7 @@ impl<'g> Views<'g> {
         }
         let state = session.state();
         let planned = engine::plan(async {
-            checks::size(sql)?;
-            let plan = checks::plan_replayable(&state, &windows::rewritten(sql)).await?;
+            let plan = checks::plan_replayable(&state, &words.rewritten()?).await?;
             if checks::uses_batch_time(&plan)? {
                 return plan::unsupported(
                     "`batch_time()`, because a row must leave with the value that it came with. Use a time in the record",
@@ -234,29 +252,9 @@ impl<'g> Views<'g> {
             Ok((translate(&declared, &plan)?, plan.schema().clone()))
         });
         let ((node, ids, order, columns), names) = planned.map_err(refused)?;
-        let reads = |at| node.count(&|step| matches!(step, Step::Scan { input, .. } if *input == at));
-        let inputs = Vec::from_iter((0..).zip(inputs).map(|(at, input)| vec![input; reads(at)]));
-        let reads_streams = inputs.iter().flatten().any(|(_, facts)| facts.only_appends);
-        let mut lowering =
-            Lowering { view: name, columns: &columns, inputs, states: Vec::new(), read: Default::default() };
-        // A further column would change what these steps have stored.
-        let stores = |step: &Step| matches!(step, Step::Aggregate(_) | Step::Join(_) | Step::Top(_) | Step::Window(_));
-        let hidden = order.iter().map(|(id, _)| *id).filter(|id| !ids.contains(id) && node.count(&stores) == 0);
-        let flow = lowering.select(&node, &Vec::from_iter(ids.iter().copied().chain(hidden))).map_err(refused)?;
         let fields =
             ids.iter().zip(names.fields()).map(|(id, field)| (**columns.field(*id)).clone().with_name(field.name()));
-        let (schema, states) = (Arc::new(Schema::new(Vec::from_iter(fields))), lowering.states);
-        Ok(UntypedView {
-            name: name.into(),
-            key: node.key_among(&ids, &columns),
-            schema,
-            flow,
-            order,
-            node,
-            read: lowering.read,
-            columns,
-            states,
-            reads_streams,
-        })
+        let (schema, key) = (Arc::new(Schema::new(Vec::from_iter(fields))), node.key_among(&ids, &columns));
+        Ok(PlannedView { name: name.into(), schema, key, inputs, node, ids, order, columns, explain: None })
     }
 }

@@ -22,6 +22,7 @@ use super::lower::{Flow, Lowering, or_fail};
 use super::plan::Node;
 use super::plan::columns::{Columns, Id, digest};
 use super::plan::translate::Order;
+use super::planned::PlannedView;
 use super::row::{self, Change, Row, VERSION};
 use crate::engine::{CHUNK_ROWS, external, failed, refused};
 use crate::records::{Input, Mapping};
@@ -33,7 +34,7 @@ use millpond::extend::ViewChanges;
 /// A planned query whose rows are of type `T`. [`Views::view`](crate::Views::view) creates it, and has an example.
 #[must_use = "choose the form of the result: table, stream or weighted"]
 pub struct View<'g, T> {
-    untyped: UntypedView<'g>,
+    untyped: PlannedView<'g>,
     mapping: Mapping,
     rows: PhantomData<fn() -> T>,
 }
@@ -45,8 +46,9 @@ impl<T> fmt::Debug for View<'_, T> {
 }
 
 impl<'g, T: DeserializeOwned + Send + 'static> View<'g, T> {
-    pub(super) fn of(untyped: UntypedView<'g>) -> Result<Self> {
-        let mapping = Mapping::new::<T>(&untyped.schema).map_err(|error| untyped.at(error))?;
+    pub(super) fn of(untyped: PlannedView<'g>) -> Result<Self> {
+        let mapping =
+            Mapping::new::<T>(&untyped.schema).map_err(|error| error.context(format!("view `{}`", untyped.name)))?;
         Ok(View { untyped, mapping, rows: PhantomData })
     }
 
@@ -57,6 +59,11 @@ impl<'g, T: DeserializeOwned + Send + 'static> View<'g, T> {
     /// [`Configuration`](millpond::ErrorKind::Configuration) if the result has no such column.
     pub fn key(self, columns: impl IntoIterator<Item = impl AsRef<str>>) -> Result<Self> {
         Ok(View { untyped: self.untyped.key(columns)?, ..self })
+    }
+
+    /// Calls `show` with a line for each operator of the view that keeps state, when you choose the form of the result.
+    pub fn explain(self, show: impl FnOnce(&str) + 'g) -> Self {
+        View { untyped: self.untyped.explain(show), ..self }
     }
 
     /// Returns the result as a table with the name of the view, which you can serve, mirror or join.
@@ -70,6 +77,7 @@ impl<'g, T: DeserializeOwned + Send + 'static> View<'g, T> {
         T: Value,
     {
         let View { untyped, mapping, .. } = self;
+        let untyped = untyped.changing()?;
         let key = untyped.key_columns()?.to_vec();
         let keys = key_of(&RecordBatch::new_empty(untyped.schema()), &key)
             .and_then(|empty| Mapping::new::<K>(empty.schema_ref()));
@@ -100,6 +108,7 @@ impl<'g, T: DeserializeOwned + Send + 'static> View<'g, T> {
     pub fn stream(self) -> Result<DStream<'g, T>> {
         Ok(self
             .untyped
+            .appending()?
             .stream()?
             .try_map(move |rows| self.mapping.to_records::<T>(&[rows]))
             .flat_map(|records| records))
@@ -110,7 +119,7 @@ impl<'g, T: DeserializeOwned + Send + 'static> View<'g, T> {
     /// # Errors
     /// [`Configuration`](millpond::ErrorKind::Configuration) if rows can change, or have no event time.
     pub fn events(self) -> Result<EventStream<'g, T>> {
-        self.untyped.events(move |rows| self.mapping.to_records::<T>(&[rows]))
+        self.untyped.appending()?.events(move |rows| self.mapping.to_records::<T>(&[rows]))
     }
 
     /// Returns the changes of each batch: a row, and how many copies of it have come. For a row that has left, that is negative.
@@ -121,7 +130,7 @@ impl<'g, T: DeserializeOwned + Send + 'static> View<'g, T> {
         let changes = move |Chunk { rows, weights }| {
             self.mapping.to_records::<T>(&[rows]).map(|rows| rows.into_iter().zip(weights))
         };
-        Ok(self.untyped.weighted()?.try_map(changes).flat_map(|changes| changes))
+        Ok(self.untyped.changing()?.weighted()?.try_map(changes).flat_map(|changes| changes))
     }
 }
 
@@ -139,7 +148,9 @@ fn key_of(rows: &RecordBatch, key: &[usize]) -> Result<RecordBatch> {
     if key.is_empty() { unit() } else { rows.project(key) }.map_err(failed)
 }
 
-/// A [`View`] with columns in place of records.
+pub(super) type Explain<'g> = Box<dyn FnOnce(&str) + 'g>;
+
+/// A [`PlannedView`] that has its operators.
 pub struct UntypedView<'g> {
     pub(super) name: String,
     pub(super) schema: SchemaRef,
@@ -150,6 +161,8 @@ pub struct UntypedView<'g> {
     pub(super) node: Node,
     pub(super) columns: Columns,
     pub(super) states: Vec<u64>,
+    pub(super) explanation: Vec<String>,
+    pub(super) explain: Option<Explain<'g>>,
     pub(super) reads_streams: bool,
     pub(super) read: BTreeSet<(usize, usize)>,
 }
@@ -170,20 +183,7 @@ impl<'g> UntypedView<'g> {
         self.flow.facts.only_appends
     }
 
-    /// Declares the columns that tell its rows apart.
-    pub fn key(self, names: impl IntoIterator<Item = impl AsRef<str>>) -> Result<Self> {
-        let position = |name: &str| {
-            self.schema
-                .index_of(name)
-                .map_err(|_| self.at(Error::configuration(format!("its result has no column `{name}` for the key"))))
-        };
-        Ok(UntypedView {
-            key: Some(names.into_iter().map(|name| position(name.as_ref())).collect::<Result<_>>()?),
-            ..self
-        })
-    }
-
-    /// Returns the places of those columns.
+    /// Returns the places of the columns that tell its rows apart.
     pub fn key_columns(&self) -> Result<&[usize]> {
         let what = "a table needs a key, and no columns of the result are known to be unique. Select those of `group by`, the `key` of \
                     a table or the `row_number()`; or name some with `key`; or take the changes with `weighted`";
@@ -208,11 +208,12 @@ impl<'g> UntypedView<'g> {
             return Err(self.at(Error::configuration("`order by` names a column that its result lacks. Select it")));
         }
         let (view, columns, states) = (&*self.name, &self.columns, self.states.clone());
-        let mut lowering = Lowering { view, columns, inputs: Vec::new(), states, read: BTreeSet::new() };
+        let mut lowering = Lowering { states, ..Lowering::new(view, columns) };
         let sorted = lowering.sort(self.flow, &self.order);
         let Flow { edge, columns, facts } = sorted.map_err(|error| refused(error).context(format!("view `{view}`")))?;
         // The order has an entry of its own, so that a view can get one and keep its other state.
         let order = format!("the order {:016x} in layout {VERSION}", digest(&lowering.states.last()));
+        self.explanation.extend(lowering.explanation);
         self.flow = Flow { edge: edge.named(&format!("{view}.sql-order"), &order), columns, facts };
         Ok(self)
     }
@@ -225,7 +226,8 @@ impl<'g> UntypedView<'g> {
         let (schema, what) =
             (self.schema(), "its rows have no event time. Call event_time on each stream that it reads");
         let missing = self.at(Error::configuration(what));
-        let view = self.in_order()?;
+        let mut view = self.in_order()?;
+        view.explain();
         let (name, query) = view.definition(None);
         let events = view.flow.edge.named(&name, &query).events(move |chunk| {
             let Chunk { rows, weights } = renamed(&schema, chunk)?;
@@ -283,7 +285,7 @@ impl<'g> UntypedView<'g> {
 
     /// `fields` has the name of each part of an `R`, with the column that `convert` fills it from.
     pub fn table<K: Key, R: Value>(
-        self,
+        mut self,
         mut fields: Vec<(String, usize)>,
         convert: impl Fn(RecordBatch) -> Result<Vec<(K, R)>> + Send + Sync + 'static,
     ) -> Result<MaterializedTable<'g, K, R>> {
@@ -300,6 +302,7 @@ impl<'g> UntypedView<'g> {
         let result =
             digest(&("table", is_unique, names, [&key, &positions, &stored].map(|columns| self.meanings(columns))));
         let schema = Arc::new(schema.project(&stored).map_err(failed)?);
+        self.explanation.push(format!("{name} keeps the rows of the result"));
         let changes = self.by_key(result, key, stored)?;
         // A new row comes after the one that it replaces.
         let last =
@@ -337,9 +340,19 @@ impl<'g> UntypedView<'g> {
     }
 
     /// Enters what the state depends on in the checkpoint, with the result if its rows are kept too. A start with anything else is refused.
-    fn defined(self, result: Option<u64>) -> Edge<'g> {
+    fn defined(mut self, result: Option<u64>) -> Edge<'g> {
+        self.explain();
         let (name, query) = self.definition(result);
         Edge::Plain(self.flow.edge.chunks()).named(&name, &query)
+    }
+
+    fn explain(&mut self) {
+        let text = if self.explanation.is_empty() {
+            format!("{} keeps nothing", self.name)
+        } else {
+            self.explanation.join("\n")
+        };
+        self.explain.take().into_iter().for_each(|show| show(&text));
     }
 
     fn definition(&self, result: Option<u64>) -> (String, String) {

@@ -89,6 +89,27 @@ const BY_TIME: [Query; 4] = [
     ),
 ];
 
+/// They also have the table `versions`.
+const AS_OF: [Query; 4] = [
+    (
+        "with f as (select * from sales qualify row_number() over (partition by id order by sold) = 1) \
+         select shop, sum(price) from tumble(f, sold, interval '10 seconds') group by shop, window_end",
+        &[("a", 109.5), ("b\0", 2.75)],
+    ),
+    (
+        "select shop, median(cast(price as double)) from tumble(sales, sold, interval '10 seconds') group by shop, window_end",
+        &[("a", 9.5), ("b\0", 1.375), ("c", 1.0)],
+    ),
+    (
+        "select shop, round(sum(x), 2) from (select shop, var_pop(id) over (partition by shop order by sold) as x from sales) group by shop",
+        &[("a", 0.47), ("b\0", 0.25), ("c", 0.0)],
+    ),
+    (
+        "select s.shop, sum(v.price) from sales s join versions v for system_time as of s.sold on v.key = s.id - 1 group by s.shop",
+        &[("a", 19.0), ("b\0", 99.75), ("c", 0.75)],
+    ),
+];
+
 const BEGIN_MS: u64 = 1_800_000_000_000;
 
 /// Runs two batches, and returns the rows of each view. A kill leaves only the first one in a checkpoint.
@@ -103,9 +124,14 @@ fn run(queries: &[Query], directory: &Path, first: usize, ending: Ending) -> Vec
         let sales =
             graph.source("in", source).event_time("time", |sale| sale.sold.timestamp_millis() as u64, watermarks);
         let newest = sales.clone().key_by(|sale| sale.id).into_stream().into_table("newest");
+        let versions = (queries == AS_OF).then(|| {
+            let rows = sales.clone().key_by(|sale| sale.id).into_stream().into_table("versions");
+            rows.versioned(milliseconds(1)).valid_from(|sale| sale.sold.timestamp_millis() as u64)
+        });
         let mut updates = Vec::new();
         for (number, (sql, _)) in queries.iter().enumerate() {
             let views = Views::new().events("sales", sales.clone())?.table("newest", &newest)?;
+            let views = versions.iter().try_fold(views, |views, table| views.table("versions", table))?;
             let views = if queries == BY_TIME { views } else { views.retain_forever("sales") };
             let table = views.view::<(String, f64)>(&format!("v{number}"), sql)?.key(["shop"])?.table::<String>()?;
             updates.push(table.updates());
@@ -176,10 +202,28 @@ const OVER_TIME: Scenario = Scenario {
     ..SCENARIO
 };
 
+const VERSIONS: Scenario = Scenario {
+    name: "sql-views-as-of",
+    covers: &[],
+    program: &|child| drop(run(&AS_OF, Path::new("."), 0, child.ending)),
+    resume: &|fixture| resume(&AS_OF, fixture.directory()),
+    ..SCENARIO
+};
+
 fn resume(queries: &[Query], directory: &Path) {
     for (rows, (sql, expected)) in run(queries, directory, 2, Ending::Stopped).iter().zip(queries) {
         assert_eq!(Vec::from_iter(rows.iter().map(|(shop, value)| (&**shop, *value))), *expected, "{sql}");
     }
+}
+
+#[test]
+fn views_of_versions_and_first_rows_continue_after_a_kill() {
+    VERSIONS.test(Ending::Killed);
+}
+
+#[test]
+fn views_of_versions_and_first_rows_continue_after_a_stop() {
+    VERSIONS.test(Ending::Stopped);
 }
 
 #[test]

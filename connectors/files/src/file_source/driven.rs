@@ -11,7 +11,7 @@ use millpond_connector::cluster::Task;
 use millpond_connector::error::Result;
 use millpond_connector::source::{
     Admin, Backlog, Chunks, DataLoss, FedRecord, FormerPositions, OnMalformed, Pacing, PartitionPosition, PassedOver,
-    Plan, PlanRequest, Replay, Source, SourceOutput, SourcePartition, SourceStart, SourceStatus,
+    Plan, PlanRequest, Replay, Source, SourceOutput, SourcePartition, SourceStart, SourceStatus, Use,
 };
 use millpond_connector::time::BatchTime;
 use std::path::Path;
@@ -123,6 +123,10 @@ impl<T: Send + 'static> Source for FileSource<T> {
 impl<T: Send + 'static> Pacing for FileSource<T> {
     fn pending_since(&mut self, request: &PlanRequest) -> Result<Option<BatchTime>> {
         self.running()?.pending_since(request)
+    }
+
+    fn expect_use(&mut self, usage: Use<'_>) {
+        self.settings.awaits_ends |= matches!(usage, Use::ToTheEnd);
     }
 
     fn survey_partitions(&mut self) -> bool {

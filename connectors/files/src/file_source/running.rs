@@ -187,7 +187,8 @@ impl Running {
     /// Returns whether plans have the complete records of all files from before the first call.
     pub(super) fn is_loaded(&mut self) -> bool {
         let until_ms = *self.load_ms.get_or_insert_with(|| self.clock.wall_ms());
-        let waits = |entry: &Entry| entry.rest != Rest::Unfinished && entry.live.due_ns / 1_000_000 <= until_ms;
+        let is_awaited = |entry: &Entry| entry.rest != Rest::Unfinished || self.settings.awaits_ends;
+        let waits = |entry: &Entry| is_awaited(entry) && entry.live.due_ns / 1_000_000 <= until_ms;
         !self.awaits_listing && !self.queue.iter().any(|number| waits(&self.ledger.entries[*number]))
     }
 

@@ -18,6 +18,8 @@ pub(super) struct Settings {
     pub(super) future: bool,
     /// Watermarks follow this source.
     pub(super) surveys: bool,
+    /// A load includes the incomplete ends of files.
+    pub(super) awaits_ends: bool,
     pub(super) remember: Duration,
     pub(super) quiet: Duration,
     pub(super) batch_bytes: u64,
@@ -38,6 +40,7 @@ impl Default for Settings {
             has_bytes: false,
             future: false,
             surveys: false,
+            awaits_ends: false,
             remember: Duration::from_secs(60),
             quiet: Duration::from_secs(10),
             batch_bytes: BATCH_BYTES,

@@ -102,6 +102,8 @@ pub enum Use<'a> {
     AcceptedChange,
     /// Each write to the log is a request to a store, so a receiver should make few.
     RemoteLog,
+    /// The context stops once the source [is loaded](Pacing::is_loaded), so that must include records which are still being written.
+    ToTheEnd,
 }
 
 /// A lower bound for the timestamps of a source's next records.

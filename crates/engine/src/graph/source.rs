@@ -66,6 +66,9 @@ pub(crate) struct AnySource {
     kind: &'static str,
     replay: Replay,
     surveys: bool,
+    has_event_time: bool,
+    /// [`is_loaded`](Self::is_loaded) has held since the start.
+    was_loaded: bool,
     /// In a cell, because even a question reaches the optional traits through `&mut`.
     source: RefCell<UserCode<Box<dyn Erased>>>,
     events: Option<SourceEvents>,
@@ -86,6 +89,8 @@ impl AnySource {
             kind,
             replay,
             surveys: false,
+            has_event_time: false,
+            was_loaded: false,
             source: RefCell::new(UserCode::new(source)),
             events: None,
             incidents,
@@ -131,7 +136,7 @@ impl AnySource {
     }
 
     pub(crate) fn start(&mut self, start: SourceStart) -> Result<()> {
-        self.events = Some(start.events.clone());
+        (self.events, self.was_loaded) = (Some(start.events.clone()), false);
         self.call(Place::SourceStart, |source| source.start(start))
     }
 
@@ -194,6 +199,7 @@ impl AnySource {
 
     pub(crate) fn survey_partitions(&mut self) {
         let failed = "cannot survey its partitions";
+        self.has_event_time = true;
         self.surveys =
             self.hint(Place::SourceStart, failed, |source| source.pacing().survey_partitions()) == Some(true);
     }
@@ -221,7 +227,18 @@ impl AnySource {
     }
 
     pub(crate) fn is_loaded(&mut self) -> bool {
-        self.ask(Place::SourcePlan, |source| source.pacing().is_loaded())
+        let is_loaded = self.ask(Place::SourcePlan, |source| source.pacing().is_loaded());
+        self.was_loaded |= is_loaded;
+        is_loaded
+    }
+
+    /// Like [`is_loaded`](Self::is_loaded), whoever has called [`reload`](Self::reload) since.
+    pub(crate) fn was_loaded(&mut self) -> bool {
+        self.was_loaded || self.is_loaded()
+    }
+
+    pub(crate) fn has_event_time(&self) -> bool {
+        self.has_event_time
     }
 
     pub(crate) fn reload(&mut self) -> bool {

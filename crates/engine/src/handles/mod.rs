@@ -13,6 +13,7 @@ macro_rules! either {
     };
 }
 
+pub(crate) mod end;
 pub(crate) mod running;
 mod start;
 mod state;

@@ -54,6 +54,8 @@ pub(crate) struct Settings {
     pub(crate) accept_changed_program: bool,
     /// Only shuffles are read.
     pub(crate) drains: bool,
+    /// The context stops when it has read what its sources had at the start.
+    pub(crate) runs_to_end: bool,
     pub(crate) removed: Vec<String>,
     /// Pairs of old and new name.
     pub(crate) renamed: Vec<(String, String)>,
@@ -94,6 +96,7 @@ impl Settings {
             verify_in_background: true,
             accept_changed_program: false,
             drains: false,
+            runs_to_end: false,
             removed: Vec::new(),
             renamed: Vec::new(),
             savepoint: None,

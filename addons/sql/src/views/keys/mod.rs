@@ -1,8 +1,9 @@
 //! What the changes of a batch do to one key: to its `totals`, to the two sides of a `join`, to its `top` rows, to the figures of `over`,
-//! and to the matches of a `pattern`, which is an `automaton`.
+//! and to the matches of a `pattern`, which is an `automaton`. `collected` has the aggregates that need all rows.
 
 pub(super) mod automaton;
 mod cell;
+pub(super) mod collected;
 pub(super) mod join;
 pub(super) mod over;
 pub(super) mod pattern;

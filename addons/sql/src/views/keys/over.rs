@@ -6,8 +6,8 @@ use datafusion::error::Result;
 use serde::{Deserialize, Serialize};
 
 use super::top::{Direction, place};
-use super::totals::{Call, Groups, Totals};
-use crate::views::row::{self, Cells, NULL, Row};
+use super::totals::{Call, Function, Groups, Totals, product};
+use crate::views::row::{self, Cells, Change, NULL, Row};
 
 /// How far a frame reaches back. `None` is unbounded.
 #[derive(Clone, Copy, Debug, Serialize)]
@@ -17,11 +17,25 @@ pub(in crate::views) enum Frame {
     Range(Option<i64>),
 }
 
+impl Frame {
+    fn is_bounded(self) -> bool {
+        matches!(self, Frame::Rows(Some(_)) | Frame::Range(Some(_)))
+    }
+}
+
 #[derive(Clone, Copy, Debug, Serialize)]
 pub(in crate::views) enum Figure {
     Aggregate(Call, Frame),
     /// Its second argument is the default.
     Lag(usize),
+    Spread(Spread, Frame),
+}
+
+/// `stddev` or `var`, of a sample or of the population.
+#[derive(Clone, Copy, Debug, Serialize)]
+pub(in crate::views) struct Spread {
+    pub(in crate::views) is_sample: bool,
+    pub(in crate::views) is_root: bool,
 }
 
 /// What a figure remembers of the earlier rows of a key.
@@ -68,7 +82,9 @@ impl Over {
     /// Returns how long a key is of use after its last row, in the unit of the time column. `None` is for ever.
     pub(in crate::views) fn reach(&self) -> Option<i64> {
         self.figures.iter().try_fold(0, |longest, (figure, _)| match figure {
-            Figure::Aggregate(_, Frame::Range(Some(reach))) => Some(longest.max(*reach)),
+            Figure::Aggregate(_, Frame::Range(Some(reach))) | Figure::Spread(_, Frame::Range(Some(reach))) => {
+                Some(longest.max(*reach))
+            }
             _ => None,
         })
     }
@@ -87,11 +103,16 @@ impl Over {
                         result.append(earlier.as_ref().map_or(argument(row, arguments[1]), |(_, value)| value));
                     }
                 }
-                Figure::Aggregate(call, frame) => {
+                Figure::Aggregate(_, frame) | Figure::Spread(_, frame) => {
                     let has_peers = matches!(frame, Frame::Range(_));
                     let mut results = results.iter_mut();
                     for peers in rows.chunk_by(|one, other| has_peers && one.0[..one.1] == other.0[..other.1]) {
-                        let value = past.slide(call, frame, peers, arguments[0])?;
+                        let changes = past.slide(frame, peers, arguments[0]);
+                        let value = match *figure {
+                            Figure::Aggregate(call, _) => past.aggregate(call, frame, &changes)?,
+                            Figure::Spread(spread, _) => past.spread(spread, &changes)?,
+                            Figure::Lag(_) => unreachable!("it has no frame"),
+                        };
                         results.by_ref().take(peers.len()).for_each(|result| result.append(&value));
                     }
                 }
@@ -102,11 +123,11 @@ impl Over {
 }
 
 impl Past {
-    /// Moves the end of the frame past these rows, and returns the aggregate.
-    fn slide(&mut self, call: Call, frame: Frame, peers: &[Placed], at: usize) -> Result<Row> {
-        let (now, is_bounded) = (time(&peers[0]), matches!(frame, Frame::Rows(Some(_)) | Frame::Range(Some(_))));
+    /// Moves the end of the frame past these rows, and returns the arguments that come and leave.
+    fn slide(&mut self, frame: Frame, peers: &[Placed], at: usize) -> Vec<Change> {
+        let now = time(&peers[0]);
         let mut changes = Vec::from_iter(peers.iter().map(|row| (Row::of(&[argument(row, at)]), 1)));
-        if is_bounded {
+        if frame.is_bounded() {
             self.rows.extend(changes.iter().map(|(value, _)| (now, value.clone())));
         }
         let leaving = match frame {
@@ -115,9 +136,31 @@ impl Past {
             _ => 0,
         };
         changes.extend(self.rows.drain(..leaving).map(|(_, value)| (value, -1)));
-        let groups = Groups { calls: vec![call], only_appends: !is_bounded };
+        changes
+    }
+
+    fn aggregate(&mut self, call: Call, frame: Frame, changes: &[Change]) -> Result<Row> {
+        let groups = Groups { calls: vec![call], only_appends: !frame.is_bounded() };
         let totals = self.totals.get_or_insert_with(|| groups.zero());
-        groups.change(totals, &changes, &mut self.counts)?;
+        groups.change(totals, changes, &mut self.counts)?;
         groups.result(&[], totals)
+    }
+
+    fn spread(&mut self, Spread { is_sample, is_root }: Spread, changes: &[Change]) -> Result<Row> {
+        let sum = Call { function: Function::Sum, is_distinct: false, is_float: true, more_places: 0 };
+        let (groups, mut result) = (Groups { calls: vec![sum; 3], only_appends: false }, Row::default());
+        let totals = self.totals.get_or_insert_with(|| groups.zero());
+        for (cell, weight) in changes.iter().filter(|(cell, _)| **cell != [NULL]) {
+            let (mut terms, value) = (cell.clone(), row::float(cell));
+            product(value, value).into_iter().for_each(|part| terms.push_float(part));
+            groups.add(totals, &(terms, *weight))?;
+        }
+        let freedom = |(count, scatter): (i64, f64)| (count - i64::from(is_sample), scatter);
+        match totals.scatter().map(freedom).filter(|(divisor, _)| *divisor > 0) {
+            Some((divisor, scatter)) if is_root => result.push_float((scatter / divisor as f64).sqrt()),
+            Some((divisor, scatter)) => result.push_float(scatter / divisor as f64),
+            None => result.0.push(NULL),
+        }
+        Ok(result)
     }
 }

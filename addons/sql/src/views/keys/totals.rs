@@ -95,6 +95,30 @@ impl Total {
     }
 }
 
+impl Totals {
+    /// Its calls are the sums of values and of the two parts of their [squares](product). Returns how many values there are, and the
+    /// sum of their squared distances to the mean. No digits cancel, because all terms are added exactly.
+    pub(super) fn scatter(&self) -> Option<(i64, f64)> {
+        let [Total { values: count @ 1.., float: sum, .. }, high, low] = &self.calls[..] else { return None };
+        let mean = f64::of_total(sum)? / *count as f64;
+        let distance = f64::add_to(sum.clone(), mean, -count);
+        let off = f64::of_total(&distance)?;
+        let rest = f64::of_total(&f64::add_to(distance, off, -1))?;
+        let mut squares = high.float.clone();
+        low.float.iter().for_each(|(place, amount)| *squares.entry(*place).or_default() += amount);
+        for (factor, times) in [(mean, -count), (off, -2), (rest, -2)] {
+            squares = product(mean, factor).into_iter().fold(squares, |sum, part| f64::add_to(sum, part, times));
+        }
+        let scatter = f64::of_total(&squares)? - off * off / *count as f64;
+        Some((*count, if scatter < 0.0 { 0.0 } else { scatter }))
+    }
+}
+
+/// Returns two floats whose sum is exactly the product.
+pub(super) fn product(one: f64, other: f64) -> [f64; 2] {
+    [one * other, one.mul_add(other, -(one * other))]
+}
+
 /// How often each value of a call that [counts](Groups::counts) has come, less how often it has left.
 type Occurrences<'r> = HashMap<(usize, Cow<'r, [u8]>), i64>;
 

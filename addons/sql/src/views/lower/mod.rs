@@ -1,12 +1,14 @@
 //! Builds the operators of a plan. Each step keeps only the columns that later ones need.
 //!
-//! This file has the steps without state. `stateful` has the others, and `windows` and `ordered` those over event time.
+//! This file has the steps without state. `stateful` has the others, and `windows`, `ordered` and `look_ups` those over event time.
 
+mod look_ups;
 mod ordered;
 mod stateful;
 mod windows;
 
 use std::collections::BTreeSet;
+use std::rc::Rc;
 
 use datafusion::arrow::array::{Array, AsArray, UInt32Array};
 use datafusion::arrow::compute::take;
@@ -20,6 +22,7 @@ use super::edge::{Chunk, Edge};
 use super::formula::Formula;
 use super::plan::columns::{Columns, Id, Ids, column, digest, ids_in};
 use super::plan::{Node, Step};
+use super::table_rows::TableRows;
 
 pub(super) use stateful::or_fail;
 
@@ -60,13 +63,37 @@ pub(super) struct Lowering<'a, 'g> {
     pub(super) columns: &'a Columns,
     /// For each input, a handle for each step that reads it.
     pub(super) inputs: Vec<Vec<(Edge<'g>, Facts)>>,
+    /// For each input, its rows if it is a table that can be searched.
+    pub(super) tables: Vec<Option<(Rc<dyn TableRows<'g> + 'g>, Facts)>>,
+    /// The steps that follow need rows that never change.
+    pub(super) must_append: bool,
     /// The definition of each state so far.
     pub(super) states: Vec<u64>,
+    /// A line for each state so far.
+    pub(super) explanation: Vec<String>,
     /// The inputs and the positions of the columns that are needed.
     pub(super) read: BTreeSet<(usize, usize)>,
 }
 
-impl<'g> Lowering<'_, 'g> {
+impl<'a, 'g> Lowering<'a, 'g> {
+    pub(super) fn new(view: &'a str, columns: &'a Columns) -> Self {
+        let (inputs, tables, states, explanation, read) = Default::default();
+        Lowering { view, columns, inputs, tables, must_append: false, states, explanation, read }
+    }
+
+    /// Says what the newest stage stores.
+    fn keeps(&mut self, what: &str) {
+        self.explanation.last_mut().into_iter().for_each(|line| line.extend([" keeps ", what]));
+    }
+
+    /// Like [`lower`](Self::lower), for a step that takes no changes.
+    fn appending(&mut self, node: &Node, needed: &Ids) -> Result<Flow<'g>> {
+        let before = std::mem::replace(&mut self.must_append, true);
+        let flow = self.lower(node, needed);
+        self.must_append = before;
+        flow
+    }
+
     /// Returns a flow with exactly these columns.
     pub(super) fn select(&mut self, node: &Node, ids: &[Id]) -> Result<Flow<'g>> {
         let flow = self.lower(node, &ids.iter().copied().collect())?;
@@ -119,10 +146,11 @@ impl<'g> Lowering<'_, 'g> {
             Step::Union(columns) => self.union(&node.inputs, columns, needed),
             Step::Aggregate(aggregate) => self.aggregate(&node.inputs[0], aggregate, needed),
             Step::Join(join) => self.join(&node.inputs, join, needed),
+            Step::LookUp(look_up) => self.look_up(&node.inputs[0], look_up, needed),
             Step::Top(top) => self.top(&node.inputs[0], top, needed),
             Step::Over(over) => self.over(&node.inputs[0], over, needed),
             Step::Pattern(pattern) => self.pattern(&node.inputs[0], pattern),
-            Step::Window(window) => self.hold(&node.inputs[0], window, None, needed),
+            Step::Window(window) => self.hold(&node.inputs[0], window, window.partition.as_deref(), needed),
         }
     }
 

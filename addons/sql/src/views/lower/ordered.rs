@@ -1,4 +1,4 @@
-//! Steps that take rows in the order of their event times: running figures, patterns, `order by`, and joins within an interval.
+//! Steps that take rows in the order of their event times: running figures, first rows, patterns, `order by`, and joins within an interval.
 
 use datafusion::error::Result;
 use millpond::event::EventStream;
@@ -11,6 +11,7 @@ use super::{Facts, Flow, Lowering};
 use crate::views::keys::join::{self, Kind};
 use crate::views::keys::over::{self, Past};
 use crate::views::keys::pattern::{self, Progress};
+use crate::views::keys::top::Direction;
 use crate::views::plan::Node;
 use crate::views::plan::columns::{Id, Ids};
 use crate::views::plan::intervals::Interval;
@@ -21,6 +22,10 @@ use crate::views::row::{self, Cells, NULL, Row};
 
 /// The rows of one key and one millisecond.
 type Peers<'g> = EventStream<'g, (Row, Vec<Row>)>;
+
+fn directions(order: &Order) -> Vec<Direction> {
+    order.iter().map(|(_, direction)| *direction).collect()
+}
 
 impl<'g> Lowering<'_, 'g> {
     /// Each row has the cells of `order`, and then those of `rest`. The stage gets its name from `kind`.
@@ -60,13 +65,16 @@ impl<'g> Lowering<'_, 'g> {
         let passed = needed.iter().filter(|id| !results.contains(id) && !key.contains(id));
         let rest = self.columns.sorted(passed.chain(figures.iter().flat_map(|figure| &figure.2)).copied());
         let used = key.iter().chain(&rest).copied().chain(over.order.iter().map(|(id, _)| *id)).collect();
-        let flow = self.lower(input, &used)?;
+        let flow = self.appending(input, &used)?;
         let places = |ids: &[Id]| ids.iter().filter_map(|id| rest.iter().position(|own| own == id)).collect();
         let operator = over::Over {
-            order: over.order.iter().map(|(_, direction)| *direction).collect(),
+            order: directions(&over.order),
             figures: figures.iter().map(|(_, figure, arguments)| (*figure, places(arguments))).collect(),
         };
         let (peers, stage) = self.peers(("over", &over.label), &operator.figures, flow, &over.order, [&key, &rest])?;
+        self.keeps(
+            "rows until the watermark has passed them, the totals of each partition, and the rows of bounded frames",
+        );
         let time = self.time_column(over.order[0].0, &over.label);
         let kept_ms = operator.reach().map(|reach| time.in_ms(reach).saturating_add(2));
         let name = format!("{}-past", stage.name);
@@ -88,6 +96,31 @@ impl<'g> Lowering<'_, 'g> {
         Ok(self.timed(rows, [key, rest, results].concat(), stage.facts))
     }
 
+    /// Passes on the first `limit` rows of each key. A result has the key, `rest`, and its `number` if that is needed.
+    pub(super) fn first_rows(
+        &mut self,
+        flow: Flow<'g>,
+        (order, limit): (&Order, usize),
+        [key, rest, number]: [&[Id]; 3],
+    ) -> Result<Flow<'g>> {
+        let (peers, stage) =
+            self.peers(("first", "a top whose rows never change"), &limit, flow, order, [key, rest])?;
+        self.keeps("rows until the watermark has passed them, and a count for each partition");
+        let (name, order) = (format!("{}-counts", stage.name), directions(order));
+        let is_numbered = !number.is_empty();
+        let rows = peers.map_with_state(&name, move |_, key, rows, count: &mut State<'_, i64>| {
+            let before = Some(*count.get().unwrap_or(&0)).filter(|before| *before < limit as i64)?;
+            let result = |(number, row): (i64, Row)| {
+                row::with_integer(number, |last| Row::of(&[key, &row, if is_numbered { last } else { &[] }]))
+            };
+            let first = Vec::from_iter((before + 1..=limit as i64).zip(over::sorted(&order, &rows?)).map(result));
+            count.update(before + first.len() as i64);
+            Some(first)
+        });
+        let rows = rows.hidden().flat_map(|rows| rows).screened(&name, |row| row);
+        Ok(self.timed(rows, [key, rest, number].concat(), stage.facts))
+    }
+
     pub(super) fn pattern(&mut self, input: &Node, pattern: &Pattern) -> Result<Flow<'g>> {
         let Pattern { automaton, skip, within_ms, partition, order, conditions, measured } = pattern;
         let read = conditions.iter().flat_map(|condition| match condition {
@@ -97,7 +130,7 @@ impl<'g> Lowering<'_, 'g> {
         });
         let rest = self.columns.sorted(read.chain(measured.iter().map(|term| term.argument)));
         let used = partition.iter().chain(&rest).copied().chain(order.iter().map(|(id, _)| *id)).collect();
-        let flow = self.lower(input, &used)?;
+        let flow = self.appending(input, &used)?;
         let cell = |id: Id| rest.iter().position(|own| *own == id).expect("it was added above");
         let placed = |terms: &[Term]| {
             let term =
@@ -121,8 +154,9 @@ impl<'g> Lowering<'_, 'g> {
         let settings = (automaton, skip, within_ms, meanings, placed(measured));
         let (peers, stage) =
             self.peers(("pattern", "`match_recognize`"), &settings, flow, order, [partition, &rest])?;
+        self.keeps("the rows since the oldest open attempt of each partition");
         let operator = pattern::Pattern::new(automaton.clone(), tests, placed(measured), *skip, *within_ms);
-        let (name, order) = (format!("{}-attempts", stage.name), Vec::from_iter(order.iter().map(|by| by.1)));
+        let (name, order) = (format!("{}-attempts", stage.name), directions(order));
         let rows = peers.map_with_state(&name, move |time_ms, key, rows, state: &mut State<'_, Progress>| {
             let mut progress = state.get_mut().map(std::mem::take).unwrap_or_default();
             let (before_ms, rows) = (operator.due_ms(&progress), over::sorted(&order, &rows.unwrap_or_default()));
@@ -133,10 +167,16 @@ impl<'g> Lowering<'_, 'g> {
             } else {
                 state.update(progress)
             }
-            if due_ms != before_ms {
-                before_ms.into_iter().for_each(|at_ms| state.cancel_timer(at_ms));
-                due_ms.into_iter().for_each(|at_ms| state.set_timer(at_ms));
-            }
+            before_ms
+                .into_iter()
+                .filter(|at_ms| !due_ms.contains(at_ms))
+                .flatten()
+                .for_each(|at_ms| state.cancel_timer(at_ms));
+            due_ms
+                .into_iter()
+                .filter(|at_ms| !before_ms.contains(at_ms))
+                .flatten()
+                .for_each(|at_ms| state.set_timer(at_ms));
             Some(matches).filter(|matches| !matches.is_empty())
         });
         let rows = rows.hidden().flat_map(|rows| rows).screened(&name, |row| row);
@@ -151,20 +191,22 @@ impl<'g> Lowering<'_, 'g> {
     pub(in crate::views) fn sort(&mut self, flow: Flow<'g>, order: &Order) -> Result<Flow<'g>> {
         let (columns, rest) = (flow.columns.clone(), self.columns.sorted(flow.columns.clone()));
         let (peers, stage) = self.peers(("order", "`order by` without `limit`"), &(), flow, order, [&[], &rest])?;
-        let order = Vec::from_iter(order.iter().map(|(_, direction)| *direction));
+        self.keeps("rows until the watermark has passed them");
+        let order = directions(order);
         let rows = peers.flat_map(move |(_, rows)| over::sorted(&order, &rows));
         self.pick(self.timed(rows.screened(&stage.name, |row| row), rest, stage.facts), &columns)
     }
 
     /// Keeps each row for as long as it can get a partner. `places` has the place of each time among the cells of its key and its row.
     pub(super) fn join_within(
-        &self,
+        &mut self,
         mut stage: Stage<'g>,
         join::Join { kind, widths, nulls_match, test }: join::Join,
         (interval, places): (Interval, [usize; 2]),
         columns: Vec<Id>,
     ) -> Result<Flow<'g>> {
         let label = "a join by time";
+        self.keeps("each row until it can get no partner");
         let mut sides = (0..2).zip(stage.each_events(label)?).map(|(side, rows)| {
             let (time, nulls_match): (TimeColumn, _) =
                 (self.time_column(interval.times[side], label), nulls_match.clone());

@@ -17,10 +17,12 @@ use crate::engine::failed;
 use crate::views::arrays;
 use crate::views::edge::{Chunk, Edge, Keyed, Split};
 use crate::views::formula::Formula;
+use crate::views::keys::collected::Collected;
 use crate::views::keys::join::{self, Kind};
 use crate::views::keys::totals::{Groups, Totals};
 use crate::views::keys::{Operator, top};
 use crate::views::plan::columns::{Id, Ids, digest, ids_in};
+use crate::views::plan::windows::Window;
 use crate::views::plan::{Aggregate, Join, Node, Step, Top, unsupported};
 use crate::views::row::{Change, Row};
 use millpond::extend::FirstRecord;
@@ -72,6 +74,8 @@ impl<'g> Lowering<'_, 'g> {
             .map(|(flow, key, row)| (&flow.facts.definition, self.columns.meanings(key), self.columns.meanings(row)));
         let definition = digest(&(kind, settings, Vec::from_iter(layouts)));
         self.states.push(definition);
+        let key = Some(self.columns.names(inputs[0].1)).filter(|key| !key.is_empty());
+        self.explanation.push(key.map_or_else(|| name.clone(), |key| format!("{name}, by {key},")));
         let is_windowed = (0..inputs[0].1.len()).any(|at| {
             let distance = |(flow, key, _): &(Flow<'g>, &[Id], _)| {
                 flow.facts.bounds.iter().find(|bound| bound.0 == key[at]).map(|bound| bound.1)
@@ -114,10 +118,16 @@ impl<'g> Lowering<'_, 'g> {
         }
     }
 
-    fn run(&self, mut stage: Stage<'g>, operator: impl Operator, columns: Vec<Id>) -> Result<Flow<'g>> {
+    fn run(
+        &mut self,
+        mut stage: Stage<'g>,
+        (operator, kept): (impl Operator, &str),
+        columns: Vec<Id>,
+    ) -> Result<Flow<'g>> {
         if stage.is_windowed {
             return self.run_by_window(stage, operator, columns);
         }
+        self.keeps(kept);
         Ok(self.flow(with_collection(stage.by_key(), &stage.name, operator), columns, stage.facts))
     }
 
@@ -126,16 +136,17 @@ impl<'g> Lowering<'_, 'g> {
         calls.sort_by_key(|call| self.columns.place(call.0));
         let (results, calls, arguments): (Vec<_>, Vec<_>, Vec<_>) = calls.into_iter().collect();
         let (keys, mut groups) = (self.columns.sorted(aggregate.keys.clone()), Groups { calls, only_appends: true });
-        let used = keys.iter().chain(&arguments).copied().collect();
-        let flow = match &input.step {
-            Step::Window(window) if window.bounds.iter().any(|bound| keys.contains(bound)) => {
-                let others = Vec::from_iter(keys.iter().copied().filter(|key| !window.bounds.contains(key)));
-                if !groups.needs_collection() && !window.bounds.iter().any(|bound| arguments.contains(bound)) {
-                    return self.fold(&input.inputs[0], window, groups, [&others, &arguments, &results]);
-                }
-                self.hold(&input.inputs[0], window, Some(&others), &used)?
+        let collected = Vec::from_iter(aggregate.collected.iter().filter(|call| needed.contains(&call.0)));
+        if !collected.is_empty() {
+            return self.collect(input, keys, (groups, [&arguments, &results]), &collected);
+        }
+        let flow = match grouped_window(input, &keys) {
+            Some((window, others))
+                if !groups.needs_collection() && !window.bounds.iter().any(|bound| arguments.contains(bound)) =>
+            {
+                return self.fold(&input.inputs[0], window, groups, [&others, &arguments, &results]);
             }
-            _ => self.lower(input, &used)?,
+            _ => self.grouped(input, &keys, &arguments)?,
         };
         groups.only_appends = flow.facts.only_appends;
         let mut stage = self.stage("groups", &groups.calls, vec![(flow, &keys, &arguments)])?;
@@ -143,8 +154,13 @@ impl<'g> Lowering<'_, 'g> {
         let columns = [&keys[..], &results].concat();
         (stage.facts.distinct_in, stage.facts.endless) = (Some(columns.clone()), None);
         if stage.is_windowed {
-            return self.run(stage, groups, columns);
+            return self.run_by_window(stage, groups, columns);
         }
+        self.keeps(if groups.needs_collection() {
+            "the totals and the different values of each group"
+        } else {
+            "the totals of each group"
+        });
         stage.inputs[0].1.summarized = Some(Arc::new(groups.clone()));
         let rows = if keys.is_empty() { stage.by_key().beginning_with(Keyed::default()) } else { stage.by_key() };
         let changes = if groups.needs_collection() {
@@ -153,6 +169,45 @@ impl<'g> Lowering<'_, 'g> {
             with_totals(rows, &stage.name, groups)
         };
         Ok(self.flow(changes, columns, stage.facts))
+    }
+
+    /// Returns the rows that an aggregate reads.
+    fn grouped(&mut self, input: &Node, keys: &[Id], arguments: &[Id]) -> Result<Flow<'g>> {
+        let used = keys.iter().chain(arguments).copied().collect();
+        match grouped_window(input, keys) {
+            Some((window, others)) => self.hold(&input.inputs[0], window, Some(&others), &used),
+            None => self.lower(input, &used),
+        }
+    }
+
+    /// Like [`aggregate`](Self::aggregate), with calls that need all rows. They get them in the order of their times.
+    fn collect(
+        &mut self,
+        input: &Node,
+        mut keys: Vec<Id>,
+        (groups, [arguments, results]): (Groups, [&[Id]; 2]),
+        calls: &[&(Id, Expr)],
+    ) -> Result<Flow<'g>> {
+        let window = grouped_window(input, &keys).map(|(window, _)| window);
+        // A session that is named by its start has one end too.
+        keys.extend(window.map(|window| window.bounds[1]).filter(|end| !keys.contains(end)));
+        let (more, calls): (Vec<_>, Vec<_>) = calls.iter().map(|(id, call)| (*id, call)).unzip();
+        let time = window.map(|window| window.time);
+        let read = self.columns.sorted(calls.iter().flat_map(|call| ids_in(call)).filter(|id| Some(*id) != time));
+        let read = Vec::from_iter(time.into_iter().chain(read));
+        let row = [arguments, &read].concat();
+        let flow = self.grouped(input, &keys, &row)?;
+        let mut stage =
+            self.stage("groups", &(&groups.calls, self.columns.meanings(&more)), vec![(flow, &keys, &row)])?;
+        if !stage.is_windowed {
+            return unsupported(format!(
+                "`{}` without a bound of a window in `group by`. There it has count, sum, avg, min, max, bool_and and bool_or",
+                if let Expr::AggregateFunction(call) = calls[0] { call.func.name() } else { "this aggregate" }
+            ));
+        }
+        stage.facts.endless = None;
+        let operator = Collected::new(groups, self.columns.schema(&read), &calls)?;
+        self.run_by_window(stage, operator, [&keys[..], results, &more].concat())
     }
 
     pub(super) fn top(&mut self, input: &Node, top: &Top, needed: &Ids) -> Result<Flow<'g>> {
@@ -167,12 +222,19 @@ impl<'g> Lowering<'_, 'g> {
         let row = [&sorted_by[..], &rest].concat();
         let flow = self.lower(input, &key.iter().chain(&row).copied().collect())?;
         let number = Vec::from_iter(needed.get(&top.number).copied());
+        // The order of `distinct on` begins with its keys.
+        let within = Vec::from_iter(top.order.iter().copied().skip_while(|(id, _)| key.contains(id)));
+        let is_by_time = matches!(flow.edge, Edge::Timed(_)) && self.columns.time_of(&within).is_some();
+        if self.must_append && is_by_time && !flow.facts.bounds.iter().any(|(bound, _)| key.contains(bound)) {
+            return self.first_rows(flow, (&within, limit), [&key, &rest, &number]);
+        }
+        let kept = if flow.facts.only_appends { "the first rows of each partition" } else { "all rows" };
         let operator =
             top::Top { order, limit, is_numbered: !number.is_empty(), only_appends: flow.facts.only_appends };
         let mut stage = self.stage("top", &(&operator.order, limit), vec![(flow, &key, &row)])?;
         let columns = [key, rest, number].concat();
         stage.facts.distinct_in = Some(columns.iter().copied().filter(|id| limit > 1 || *id != top.number).collect());
-        self.run(stage, operator, columns)
+        self.run(stage, (operator, kept), columns)
     }
 
     pub(super) fn join(&mut self, inputs: &[Node], join: &Join, needed: &Ids) -> Result<Flow<'g>> {
@@ -210,17 +272,19 @@ impl<'g> Lowering<'_, 'g> {
                     |side: usize| keys[side].iter().chain(&rows[side]).position(|id| *id == interval.times[side]);
                 let places = [0, 1].map(|side| place(side).expect("a join keeps the columns of its conditions"));
                 stage.facts = Facts { only_appends: true, endless: Some(stream), ..stage.facts };
-                return self.filter(self.join_within(stage, operator, (interval, places), columns)?, after);
+                let pairs = self.join_within(stage, operator, (interval, places), columns)?;
+                return self.filter(pairs, after);
             }
             return plan_err!(
                 "a join would keep all rows of the stream `{stream}` for ever. Ask for that with retain_forever(\"{stream}\"), bound the \
-                 distance of both event times on both sides, or join windows or aggregates of it. To look up the current row for each record, call join_table before the view"
+                 distance of both event times on both sides, or join windows or aggregates of it. To look up a row of a table for each record, write `for system_time as of`"
             );
         }
         stage.facts.only_appends |= join.kind == Kind::Inner && left.only_appends && right.only_appends;
         // A bound that can be null names no window.
         stage.facts.bounds.retain(|bound| !join.kind.keeps(usize::from(left.bounds.contains(bound))));
-        self.filter(self.run(stage, operator, columns)?, after)
+        let pairs = self.run(stage, (operator, "all rows of both sides"), columns)?;
+        self.filter(pairs, after)
     }
 
     pub(super) fn test(&self, conditions: &[Expr], columns: &[Id]) -> Result<join::Test> {
@@ -231,6 +295,14 @@ impl<'g> Lowering<'_, 'g> {
             Ok(passed.as_boolean().iter().map(|passed| passed == Some(true)).collect())
         }))
     }
+}
+
+/// Returns the window whose bounds are among the keys of an aggregate, and the other keys.
+fn grouped_window<'n>(input: &'n Node, keys: &[Id]) -> Option<(&'n Window, Vec<Id>)> {
+    let Step::Window(window) = &input.step else { return None };
+    let others = Vec::from_iter(keys.iter().copied().filter(|key| !window.bounds.contains(key)));
+    let fits = others.len() < keys.len() && window.partition.as_ref().is_none_or(|partition| *partition == others);
+    fits.then_some((window, others))
 }
 
 fn with_collection<'g, O: Operator>(rows: DStream<'g, Keyed>, name: &str, operator: O) -> DStream<'g, Change> {

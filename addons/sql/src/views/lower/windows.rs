@@ -116,12 +116,13 @@ impl<'g> Lowering<'_, 'g> {
         key: Option<&[Id]>,
         row: &[Id],
     ) -> Result<(Windowed<'g, Row, Row>, Stage<'g>)> {
-        let (Window { time, bounds: [start, end], size_ms, slide_ms, calendar }, is_spread) = (*window, key.is_none());
+        let (&Window { time, bounds: [start, end], size_ms, slide_ms, calendar, .. }, is_spread) =
+            (window, key.is_none());
         let (key, row) = (key.unwrap_or_default(), [&[time], row].concat());
-        let flow = self.lower(input, &key.iter().chain(&row).copied().collect())?;
+        let flow = self.appending(input, &key.iter().chain(&row).copied().collect())?;
         if flow.facts.bounds.iter().any(|(bound, distance_ms)| *bound == time && *distance_ms != 1) {
             return unsupported(
-                "a window over a bound of another. The time of its rows is window_end - interval '1 millisecond'",
+                "a window over a bound of another. The time of its rows is window_time, which is window_end - interval '1 millisecond'",
             );
         }
         let endless = flow.facts.endless.clone();
@@ -187,6 +188,7 @@ impl<'g> Lowering<'_, 'g> {
         [key, arguments, results]: [&[Id]; 3],
     ) -> Result<Flow<'g>> {
         let (windows, stage) = self.windows(input, window, &groups.calls, Some(key), arguments)?;
+        self.keeps("the totals of each open window");
         let groups = Arc::new(groups);
         let (adding, merging) = (groups.clone(), groups.clone());
         let add = move |mut totals, row| or_fail(adding.add(&mut totals, &(row, 1)).map(|()| totals));
@@ -202,6 +204,7 @@ impl<'g> Lowering<'_, 'g> {
     pub(super) fn hold(&mut self, input: &Node, window: &Window, key: Option<&[Id]>, needed: &Ids) -> Result<Flow<'g>> {
         let row = self.columns.sorted(needed.iter().copied().filter(|id| !window.bounds.contains(id)));
         let (windows, stage) = self.windows(input, window, &(), key, &row)?;
+        self.keeps("the rows of each open window");
         let rows = windows
             .group(&stage.name)
             .hidden()
@@ -212,11 +215,12 @@ impl<'g> Lowering<'_, 'g> {
 
     /// All rows of a window have its last millisecond as their time. They wait until all inputs have passed that.
     pub(super) fn run_by_window(
-        &self,
+        &mut self,
         mut stage: Stage<'g>,
         operator: impl Operator,
         columns: Vec<Id>,
     ) -> Result<Flow<'g>> {
+        self.keeps("the rows of a closed window until all its inputs have closed it");
         let rows = stage.events(LABEL)?.tumbling(milliseconds(1)).group(&stage.name).hidden().flat_map(
             move |((key, _), rows)| {
                 let changes =

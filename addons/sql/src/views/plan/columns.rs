@@ -60,6 +60,8 @@ fn describe(of: &DataType) -> String {
 
 struct Info {
     field: FieldRef,
+    /// For messages.
+    name: String,
     /// The position of the first column of an input that it comes from.
     origin: usize,
     meaning: u64,
@@ -80,6 +82,7 @@ impl Columns {
         let meaning = digest(&(self.stage, how, self.meanings(from), describe(field.data_type())));
         self.all.push(Info {
             field: Arc::new(field.clone().with_name(self.all.len().to_string()).with_nullable(true)),
+            name: field.name().clone(),
             origin,
             meaning,
         });
@@ -94,11 +97,17 @@ impl Columns {
 
     pub(super) fn add_computed(&mut self, expression: &Expr) -> Result<Id> {
         let (field, meaning) = (self.field_of(expression)?, self.meaning_of(expression)?);
-        Ok(self.add(&field, &meaning, &self.sorted(ids_in(expression))))
+        let from = self.sorted(ids_in(expression));
+        let field = (*field).clone().with_name(format!("a value of ({})", self.names(&from)));
+        Ok(self.add(&field, &meaning, &from))
     }
 
     pub(in crate::views) fn field(&self, id: Id) -> &FieldRef {
         &self.all[id].field
+    }
+
+    pub(in crate::views) fn names(&self, ids: &[Id]) -> String {
+        Vec::from_iter(ids.iter().map(|id| &*self.all[*id].name)).join(", ")
     }
 
     /// Returns whether a column has a type that can hold an event time.

@@ -133,10 +133,14 @@ impl Node {
         let is_below = self.input_with(&condition) == Some(0);
         let passes = match &mut self.step {
             Step::Join(Join { kind: Kind::Inner, .. }) => return self.join_on(condition, columns),
-            Step::Compute(_) | Step::Window(_) => true,
-            Step::Filter(_) | Step::Unnest { .. } | Step::Join(Join { kind: Kind::Left | Kind::Mark, .. }) => {
-                !can_fail(&condition, columns)?
+            Step::Compute(_) => true,
+            Step::Window(window) => {
+                window.partition.as_ref().is_none_or(|keys| ids_in(&condition).iter().all(|id| keys.contains(id)))
             }
+            Step::Filter(_)
+            | Step::Unnest { .. }
+            | Step::LookUp(_)
+            | Step::Join(Join { kind: Kind::Left | Kind::Mark, .. }) => !can_fail(&condition, columns)?,
             Step::Top(top) => {
                 if let Some((limit, is_whole)) = limit_of(&condition, top.number, columns) {
                     top.limit = Some(top.limit.unwrap_or(usize::MAX).min(limit.max(0) as usize));

@@ -8,7 +8,7 @@ use super::columns::{Columns, Id, id_of};
 use super::conditions::{unwidened, whole_number};
 use super::{Join, Node};
 
-const HOUR_MS: i64 = 3_600_000;
+const HOUR_MS: i64 = super::windows::HOUR_MS as i64;
 
 /// It includes zero, and can be wider than the conditions, which are still tested.
 #[derive(Clone, Copy)]

@@ -1,14 +1,17 @@
 //! The plan of a view. The text decides it, and DataFusion's optimizer never does, because the plan decides what is stored.
 //!
-//! `translate` makes it of DataFusion's analysed plan, with `subqueries`, `over`, `windows` and `patterns`. `conditions` has the few rules that move
-//! filters, `unique` finds keys, and `intervals` the bounds of joins.
+//! `translate` makes it of DataFusion's analysed plan, with `groups`, `subqueries`, `over`, `windows`, `look_ups` and `patterns`, after `spelling` has
+//! prepared the text. `conditions` has the few rules that move filters, `unique` finds keys, and `intervals` the bounds of joins.
 
 pub(super) mod columns;
 pub(super) mod conditions;
+mod groups;
 pub(super) mod intervals;
+pub(super) mod look_ups;
 pub(super) mod over;
 pub(super) mod patterns;
 pub(super) mod recognize;
+pub(super) mod spelling;
 mod subqueries;
 pub(super) mod translate;
 mod unique;
@@ -53,17 +56,20 @@ pub(super) enum Step {
     Union(Vec<(Id, Vec<Id>)>),
     Aggregate(Aggregate),
     Join(Join),
+    LookUp(look_ups::LookUp),
     Top(Top),
     Over(over::Over),
     Pattern(patterns::Pattern),
     Window(windows::Window),
 }
 
-#[derive(Clone)]
+#[derive(Clone, Default)]
 pub(super) struct Aggregate {
     pub(super) keys: Ids,
     /// Each call, between its result and its argument.
     pub(super) calls: Vec<(Id, Call, Id)>,
+    /// The calls that need all rows of a closed window, each after its result.
+    pub(super) collected: Vec<(Id, Expr)>,
 }
 
 #[derive(Clone)]
@@ -93,7 +99,11 @@ impl Node {
             | Step::Top(Top { number: id, .. })
             | Step::Join(Join { mark: Some(id), .. }) => (vec![*id], 1),
             Step::Union(columns) => (columns.iter().map(|(id, _)| *id).collect(), 0),
-            Step::Aggregate(groups) => (groups.calls.iter().map(|call| call.0).chain(groups.keys.clone()).collect(), 0),
+            Step::Aggregate(Aggregate { keys, calls, collected }) => {
+                let results = calls.iter().map(|call| call.0).chain(collected.iter().map(|call| call.0));
+                (results.chain(keys.clone()).collect(), 0)
+            }
+            Step::LookUp(look_up) => (look_up.columns.clone(), 1),
             Step::Join(_) => (Vec::new(), 2),
             Step::Over(over) => (over.figures.iter().map(|figure| figure.0).collect(), 1),
             Step::Pattern(pattern) => {

@@ -4,14 +4,16 @@ use datafusion::arrow::datatypes::{DataType, Field};
 use datafusion::common::ScalarValue;
 use datafusion::error::Result;
 use datafusion::logical_expr::expr::{NullTreatment, WindowFunction};
-use datafusion::logical_expr::{self as logical, Expr, WindowFrame, WindowFrameBound, WindowFrameUnits, cast, lit};
+use datafusion::logical_expr::{
+    self as logical, Expr, WindowFrame, WindowFrameBound, WindowFrameUnits, cast, lit, when,
+};
 
 use super::columns::{Id, Ids};
 use super::conditions::whole_number;
 use super::translate::{Order, Scope, Translator};
 use super::{Node, Step, unsupported};
 use crate::engine::types;
-use crate::views::keys::over::{Figure, Frame};
+use crate::views::keys::over::{Figure, Frame, Spread};
 
 /// Maximum number of rows that `lag` or a frame of rows reaches back.
 const MAX_PRECEDING: usize = 100_000;
@@ -85,8 +87,16 @@ impl Translator<'_> {
             Some((filter, arguments)) => (arguments, Some(filter).filter(|filter| **filter != lit(true))),
             None => (&params.args[..], params.filter.as_deref()),
         };
-        let (call, argument) = self.call((fun.name(), arguments, filter, params.distinct), result, node, scope)?;
         let frame = frame(&params.window_frame, self.columns.field(time).data_type())?;
+        if let (name @ ("stddev" | "stddev_pop" | "var" | "var_pop"), [value], false) =
+            (fun.name(), arguments, params.distinct)
+        {
+            let value = cast(value.clone(), DataType::Float64);
+            let value = filter.map_or(Ok(value.clone()), |filter| when(filter.clone(), value).end())?;
+            let spread = Spread { is_sample: !name.ends_with("pop"), is_root: name.starts_with("stddev") };
+            return Ok((Figure::Spread(spread, frame), vec![self.value(&value, node, scope)?]));
+        }
+        let (call, argument) = self.call((fun.name(), arguments, filter, params.distinct), result, node, scope)?;
         Ok((Figure::Aggregate(call, frame), vec![argument]))
     }
 }

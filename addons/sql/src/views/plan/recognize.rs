@@ -11,7 +11,7 @@ use datafusion::error::{DataFusionError, Result};
 use datafusion::logical_expr::planner::{PlannedRelation, RelationPlanner, RelationPlannerContext, RelationPlanning};
 use datafusion::logical_expr::{
     ColumnarValue, Expr, ExprSchemable, LogicalPlanBuilder, ScalarFunctionArgs, ScalarUDF, ScalarUDFImpl, Signature,
-    Volatility, lit,
+    lit,
 };
 use datafusion::sql::sqlparser::ast::{
     self, AfterMatchSkip, DuplicateTreatment, FunctionArg, FunctionArgExpr, FunctionArguments, Ident, RowsPerMatch,
@@ -21,6 +21,7 @@ use datafusion::sql::sqlparser::ast::{
 use super::columns::{column, id_of};
 use super::unsupported;
 use super::windows::milliseconds;
+use crate::engine::calls::ANY;
 use crate::views::keys::automaton::{Automaton, Variable};
 use crate::views::keys::pattern::Skip;
 
@@ -29,9 +30,6 @@ pub(super) const WITHIN: &str = "millpond_within";
 const READINGS: [&str; 9] = ["first", "last", "prev", "next", "count", "sum", "avg", "min", "max"];
 /// Maximum offset of `first`, `last` and `prev`.
 const MAX_OFFSET: usize = 1000;
-
-static ANY: std::sync::LazyLock<Signature> =
-    std::sync::LazyLock::new(|| Signature::variadic_any(Volatility::Immutable));
 
 /// Its arguments are the keys of the partition, the columns of the order, and the condition of each variable.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]

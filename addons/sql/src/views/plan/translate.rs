@@ -1,5 +1,7 @@
 //! Turns DataFusion's analysed plan into that of a view, and refuses by name what a view cannot do.
 
+use std::collections::BTreeMap;
+
 use datafusion::arrow::datatypes::{DataType, Field, SchemaRef};
 use datafusion::common::tree_node::{Transformed, TransformedResult, TreeNode};
 use datafusion::common::{DFSchemaRef, NullEquality, ScalarValue, plan_err};
@@ -12,13 +14,13 @@ use datafusion::logical_expr::{
 
 use super::columns::{Columns, Id, Ids, column, ids_in};
 use super::conditions::whole_number;
+use super::look_ups::AsOf;
 use super::recognize::mark;
 use super::windows::{Bound, Window};
 use super::{Aggregate, Join, Node, Step, Top, unsupported};
 use crate::engine::sets::counts_duplicates;
 use crate::views::keys::join::Kind;
 use crate::views::keys::top::Direction;
-use crate::views::keys::totals::{Call, Function};
 use crate::views::{arrays, formula::Formula};
 
 /// Maximum number of steps. A `with` counts once for each use.
@@ -30,6 +32,8 @@ pub(in crate::views) struct Declared {
     pub(in crate::views) schema: SchemaRef,
     /// The positions of the key of a table.
     pub(in crate::views) key: Option<Vec<usize>>,
+    /// The positions of the columns from which the key of a table can be made.
+    pub(in crate::views) found_by: Option<Vec<usize>>,
 }
 
 /// The columns that the names of a schema stand for.
@@ -39,17 +43,22 @@ pub(super) struct Scope {
     pub(super) ids: Vec<Id>,
 }
 
+#[derive(Default)]
 pub(super) struct Translator<'a> {
-    inputs: &'a [Declared],
+    pub(super) inputs: &'a [Declared],
     pub(super) columns: Columns,
     /// The query around the current subquery, and the conditions that refer to it.
     pub(super) outer: Option<Scope>,
     pub(super) correlated: Vec<Expr>,
+    /// The end of the window for each `window_time`, which no step has.
+    pub(super) window_times: BTreeMap<Id, Id>,
+    /// The left side of a join with `unnest`, while its right side is translated.
+    lateral: Option<Node>,
 }
 
 /// Returns the plan, the columns of its result and their order, and all columns.
 pub(in crate::views) fn translate(inputs: &[Declared], plan: &LogicalPlan) -> Result<(Node, Vec<Id>, Order, Columns)> {
-    let mut translator = Translator { inputs, columns: Columns::default(), outer: None, correlated: Vec::new() };
+    let mut translator = Translator { inputs, ..Translator::default() };
     let (node, scope, order) = translator.ordered(plan)?;
     Ok((node, scope.ids, order, translator.columns))
 }
@@ -68,7 +77,11 @@ impl Translator<'_> {
             (LogicalPlan::TableScan(scan), _) => self.scan(scan.table_name.table())?,
             (LogicalPlan::Join(join), _) => self.join(join)?,
             (LogicalPlan::Union(union), _) => self.union(union)?,
-            (LogicalPlan::Subquery(_), _) => return unsupported("`lateral`. Write a join"),
+            (LogicalPlan::Subquery(list), _) if self.lateral.is_some() => return self.ordered(&list.subquery),
+            (LogicalPlan::Subquery(_), _) => {
+                return unsupported("`lateral`, or `unnest` in an outer join. Write a join");
+            }
+            (LogicalPlan::EmptyRelation(_), _) if let Some(left) = self.lateral.take() => (left, Vec::new()),
             (_, [input]) => {
                 let (mut node, scope);
                 (node, scope, order) = self.ordered(input)?;
@@ -103,9 +116,8 @@ impl Translator<'_> {
                 split_conjunction(&filter.predicate).into_iter().try_for_each(|part| self.filter(part, node, &scope))?
             }
             LogicalPlan::Aggregate(aggregate) => return self.aggregate(aggregate, node, &scope),
-            LogicalPlan::Distinct(Distinct::All(_)) => {
-                node.push(Step::Aggregate(Aggregate { keys: scope.ids.iter().copied().collect(), calls: Vec::new() }))
-            }
+            LogicalPlan::Distinct(Distinct::All(_)) => node
+                .push(Step::Aggregate(Aggregate { keys: scope.ids.iter().copied().collect(), ..Aggregate::default() })),
             LogicalPlan::Distinct(Distinct::On(on)) => {
                 let order = self.order(on.sort_expr.as_deref().unwrap_or_default(), node, &scope)?;
                 let partition = self.values(&on.on_expr, node, &scope)?;
@@ -146,71 +158,26 @@ impl Translator<'_> {
         {
             return self.pattern(clauses, shown, node, scope);
         }
-        let Some((&Bound { size_ms, slide_ms, calendar, .. }, [time, ..])) = projection.expr.last().and_then(mark)
+        let Some((&Bound { size_ms, slide_ms, calendar, has_time, .. }, [time, _, keys @ ..])) =
+            projection.expr.last().and_then(mark)
         else {
             return self.values(&projection.expr, node, scope);
         };
-        let (time, start) = (self.value(time, node, scope)?, projection.expr.len() - 2);
+        let (time, start) = (self.value(time, node, scope)?, projection.expr.len() - 2 - usize::from(has_time));
         let mut ids = self.values(&projection.expr[..start], node, scope)?;
-        let bounds = [0, 1]
-            .map(|at| self.columns.add(projection.schema.field(start), &("bound", at, size_ms, slide_ms), &[time]));
-        node.push(Step::Window(Window { time, bounds, size_ms, slide_ms, calendar }));
-        ids.extend(bounds);
+        let partition = Some(self.values(keys, node, scope)?).filter(|keys| !keys.is_empty());
+        let partition = partition.map(|keys| self.columns.sorted(keys));
+        let mut bound =
+            |at| self.columns.add(projection.schema.field(start + at), &("bound", at, size_ms, slide_ms), &[time]);
+        let (bounds, of_rows) = ([0, 1].map(&mut bound), has_time.then(|| bound(2)));
+        node.push(Step::Window(Window { time, bounds, size_ms, slide_ms, calendar, partition }));
+        self.window_times.extend(of_rows.zip(Some(bounds[1])));
+        ids.extend(bounds.into_iter().chain(of_rows));
         Ok(ids)
-    }
-
-    fn aggregate(&mut self, aggregate: &logical::Aggregate, node: &mut Node, scope: &Scope) -> Result<Vec<Id>> {
-        if aggregate.group_expr.iter().any(|key| matches!(key, Expr::GroupingSet(_))) {
-            return unsupported("`grouping sets`, `rollup` or `cube`. Write a `union all`");
-        }
-        let mut ids = self.values(&aggregate.group_expr, node, scope)?;
-        let mut step = Aggregate { keys: ids.iter().copied().collect(), calls: Vec::new() };
-        for (call, result) in aggregate.aggr_expr.iter().zip(&aggregate.schema.fields()[ids.len()..]) {
-            let Expr::AggregateFunction(call) = call.clone().unalias_nested().data else { return unsupported(call) };
-            let written =
-                (call.func.name(), &call.params.args[..], call.params.filter.as_deref(), call.params.distinct);
-            let (call, argument) = self.call(written, result, node, scope)?;
-            let id = self.columns.add(result, &call, &[argument]);
-            step.calls.push((id, call, argument));
-            ids.push(id);
-        }
-        node.push(Step::Aggregate(step));
-        Ok(ids)
-    }
-
-    /// Returns an aggregate with the column of its argument. It is written as its name, its arguments, its filter and `distinct`.
-    pub(super) fn call(
-        &mut self,
-        (name, arguments, filter, is_distinct): (&str, &[Expr], Option<&Expr>, bool),
-        result: &Field,
-        node: &mut Node,
-        scope: &Scope,
-    ) -> Result<(Call, Id)> {
-        let (function, argument) = match (name, arguments) {
-            ("count", [only]) => (Function::Count, only),
-            ("sum", [only]) => (Function::Sum, only),
-            ("avg", [only]) => (Function::Average, only),
-            ("min" | "bool_and", [only]) => (Function::Least, only),
-            ("max" | "bool_or", [only]) => (Function::Greatest, only),
-            (name, _) => {
-                return unsupported(format!(
-                    "this `{name}`. It has count, sum, avg, min, max, bool_and and bool_or of one value"
-                ));
-            }
-        };
-        let argument = filter.map_or(Ok(argument.clone()), |filter| when(filter.clone(), argument.clone()).end())?;
-        let argument = self.value(&argument, node, scope)?;
-        let (of, is_count) = (self.columns.field(argument).data_type(), function == Function::Count);
-        let Ok(more_places) = u32::try_from(if is_count { 0 } else { places(result.data_type()) - places(of) }) else {
-            return unsupported(format!("`{name}` of {of}"));
-        };
-        let call = Call { function, is_distinct, is_float: of.is_floating() && !is_count, more_places };
-        let argument = if call.is_extreme() { self.sortable(argument, node)? } else { argument };
-        Ok((call, argument))
     }
 
     /// Gives a list or a struct a meaning of its own where it is compared, because it is stored in another form there.
-    fn sortable(&mut self, value: Id, node: &mut Node) -> Result<Id> {
+    pub(super) fn sortable(&mut self, value: Id, node: &mut Node) -> Result<Id> {
         match self.columns.field(value).data_type().is_nested() {
             true => node.compute(when(lit(true), column(value)).end()?, &mut self.columns),
             false => Ok(value),
@@ -282,10 +249,14 @@ impl Translator<'_> {
         if counts_duplicates(join) {
             return unsupported("`except all` or `intersect all`. Leave out `all`, or compare counts");
         }
-        let ((mut left, of_left), (mut right, of_right)) = (self.relation(&join.left)?, self.relation(&join.right)?);
+        let (mut left, of_left) = self.relation(&join.left)?;
+        if join.join_type == JoinType::Inner && is_unnest(&join.right) {
+            return self.with_elements(left, of_left, join);
+        }
+        let (mut right, of_right) = self.relation(&join.right)?;
         let equals =
             if join.null_equality == NullEquality::NullEqualsNull { Operator::IsNotDistinctFrom } else { Operator::Eq };
-        let (mut conditions, ids) = (Vec::new(), [&of_left.ids[..], &of_right.ids].concat());
+        let (mut conditions, mut as_of, ids) = (Vec::new(), None, [&of_left.ids[..], &of_right.ids].concat());
         for (one, other) in &join.on {
             conditions.push(binary_expr(
                 self.expression(one, &mut left, &of_left)?,
@@ -298,7 +269,17 @@ impl Translator<'_> {
                 return unsupported("a subquery or an outer column in `on`. Move the condition to `where`");
             }
             let both = Scope { schema: of_left.schema.join(&of_right.schema)?.into(), ids: ids.clone() };
-            conditions.push(self.expression(condition, &mut left, &both)?);
+            match mark(condition) {
+                Some((AsOf, [time])) => as_of = Some(self.expression(time, &mut left, &both)?),
+                _ if condition.exists(|part| Ok(mark::<AsOf>(part).is_some()))? => {
+                    return unsupported("`or` after `for system_time as of`, unless it stands in parentheses");
+                }
+                _ => conditions.push(self.expression(condition, &mut left, &both)?),
+            }
+        }
+        if let Some(time) = as_of {
+            let found = self.look_up(&mut left, (right, of_right.ids), (join.join_type, time), conditions)?;
+            return Ok((left, [of_left.ids, found].concat()));
         }
         let (kind, mut node, other, ids) = match join.join_type {
             JoinType::Inner => (Kind::Inner, left, right, ids),
@@ -315,6 +296,17 @@ impl Translator<'_> {
             node.push(Step::Filter(if is_anti { !has_partner } else { has_partner }));
         }
         Ok((node, ids))
+    }
+
+    /// Translates a join with `unnest`, whose steps continue those of the left side.
+    fn with_elements(&mut self, left: Node, of_left: Scope, join: &logical::Join) -> Result<(Node, Vec<Id>)> {
+        let outer = self.outer.replace(of_left.clone());
+        self.lateral = Some(left);
+        let (mut node, of_right) = self.relation(&join.right)?;
+        self.outer = outer;
+        let both = Scope { schema: join.schema.clone(), ids: [of_left.ids, of_right.ids].concat() };
+        join.filter.iter().flat_map(split_conjunction).try_for_each(|part| self.filter(part, &mut node, &both))?;
+        Ok((node, both.ids))
     }
 
     /// Returns the mark, which only a join of that kind computes.
@@ -356,7 +348,11 @@ impl Translator<'_> {
         let translate = |part| {
             Ok(Transformed::yes(match part {
                 Expr::Alias(alias) => *alias.expr,
-                Expr::Column(name) => column(scope.ids[scope.schema.index_of_column(&name)?]),
+                Expr::Column(name) => {
+                    let id = scope.ids[scope.schema.index_of_column(&name)?];
+                    let last_ms = |end: &Id| column(*end) - lit(ScalarValue::new_interval_mdn(0, 0, 1_000_000));
+                    self.window_times.get(&id).map_or(column(id), last_ms)
+                }
                 part if super::subqueries::involves_subquery(&part) => self.subquery(part, node, scope)?,
                 part if part.any_column_refs() || matches!(part, Expr::Literal(..)) => part,
                 // One that fails may have a guard.
@@ -372,6 +368,14 @@ impl Translator<'_> {
     }
 }
 
-fn places(of: &DataType) -> i32 {
-    if let DataType::Decimal128(_, places) | DataType::Decimal256(_, places) = of { (*places).into() } else { 0 }
+/// Returns whether a plan only computes and unnests values of an outer query.
+fn is_unnest(plan: &LogicalPlan) -> bool {
+    match plan {
+        LogicalPlan::EmptyRelation(empty) => empty.produce_one_row,
+        LogicalPlan::Subquery(inner) => is_unnest(&inner.subquery),
+        LogicalPlan::SubqueryAlias(_) | LogicalPlan::Projection(_) | LogicalPlan::Unnest(_) => {
+            is_unnest(plan.inputs()[0])
+        }
+        _ => false,
+    }
 }

@@ -22,7 +22,7 @@ impl Node {
         let below = |side: usize| self.inputs[side].is_unique(known.clone(), columns);
         match &self.step {
             Step::Scan { key, .. } => key.as_ref().is_some_and(|key| key.is_subset(&known)),
-            Step::Compute(_) | Step::Filter(_) | Step::Over(_) => below(0),
+            Step::Compute(_) | Step::Filter(_) | Step::Over(_) | Step::LookUp(_) => below(0),
             Step::Aggregate(groups) => groups.keys.is_subset(&known),
             Step::Top(top) => {
                 top.partition.is_subset(&known) && (top.limit == Some(1) || known.contains(&top.number)) || below(0)

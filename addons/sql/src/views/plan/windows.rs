@@ -6,22 +6,25 @@ use datafusion::error::Result;
 use datafusion::logical_expr::planner::{PlannedRelation, RelationPlanner, RelationPlannerContext, RelationPlanning};
 use datafusion::logical_expr::{
     ColumnarValue, Expr, ExprSchemable, LogicalPlanBuilder, ScalarFunctionArgs, ScalarUDF, ScalarUDFImpl, Signature,
-    Volatility, lit,
+    lit,
 };
 use datafusion::sql::sqlparser::ast::{self, FunctionArg, FunctionArgExpr, FunctionArguments, TableFactor};
 use datafusion::sql::sqlparser::dialect::GenericDialect;
 use datafusion::sql::sqlparser::parser::Parser;
-use datafusion::sql::sqlparser::tokenizer::{Token, Tokenizer};
 
 use super::columns::Id;
-use super::recognize::WITHIN;
+use crate::engine::calls::ANY;
 
-const FUNCTIONS: [&str; 3] = ["tumble", "hop", "session"];
-const HOUR_MS: u64 = 3_600_000;
+pub(super) const FUNCTIONS: [&str; 3] = ["tumble", "hop", "session"];
+/// Encloses the keys of `partition by`, which follow the table.
+pub(super) const PARTITION: &str = "millpond_partition";
+/// The column with the event time of a window's rows.
+pub(super) const TIME: &str = "window_time";
+pub(super) const HOUR_MS: u64 = 3_600_000;
 const DAY_MS: u64 = 24 * HOUR_MS;
 const BOUNDS: [&str; 2] = ["window_start", "window_end"];
 
-#[derive(Clone, Copy)]
+#[derive(Clone)]
 pub(in crate::views) struct Window {
     pub(in crate::views) time: Id,
     /// The start and the end, in microseconds.
@@ -32,6 +35,8 @@ pub(in crate::views) struct Window {
     pub(in crate::views) slide_ms: Option<u64>,
     /// With it, the size and the slide are only the usual ones.
     pub(in crate::views) calendar: Option<Calendar>,
+    /// The columns by which sessions are found, if the query names them.
+    pub(in crate::views) partition: Option<Vec<Id>>,
 }
 
 /// Windows whose length depends on the time zone of their bounds.
@@ -41,40 +46,11 @@ pub(in crate::views) enum Calendar {
     Months,
 }
 
-/// Rewrites what the parser does not know.
-///
-/// The table of `tumble(bids, ...)` or `tumble(table bids, ...)` becomes a subquery, where DataFusion looks for tables. The `within` of a
-/// pattern becomes a definition.
-pub(in crate::views) fn rewritten(sql: &str) -> String {
-    let mut tokens = Tokenizer::new(&GenericDialect, sql).tokenize_with_location().unwrap_or_default();
-    tokens.retain(|token| !matches!(token.token, Token::Whitespace(_)));
-    let mut lines = Vec::from_iter(sql.split('\n').map(|line| Vec::from_iter(line.chars().map(String::from))));
-    let texts = Vec::from_iter(tokens.iter().map(|token| token.token.to_string().to_lowercase()));
-    for first in 0..tokens.len() {
-        let text = |at: usize| texts.get(first + at).map_or("", String::as_str);
-        let mut replace = |at: usize, new: &str| {
-            let start = tokens[first + at].span.start;
-            let old = &mut lines[start.line as usize - 1][start.column as usize - 1..][..text(at).len()];
-            old.fill(String::new());
-            old[0] = new.into();
-        };
-        let name = if text(2) == "table" { 3 } else { 2 };
-        if FUNCTIONS.contains(&text(0)) && text(1) == "(" && text(name + 1) == "," {
-            replace(1, "((select * from ");
-            (2..name).for_each(|at| replace(at, ""));
-            replace(name + 1, "),");
-        } else if [text(0), text(1), text(2)] == [")", "within", "interval"]
-            && let Some(define) = (4..6).find(|at| text(*at) == "define")
-        {
-            replace(1, &format!("define {WITHIN} as"));
-            replace(define, ",");
-        }
-    }
-    Vec::from_iter(lines.iter().map(|line| line.concat())).join("\n")
-}
-
 #[derive(Debug)]
-pub(in crate::views) struct Planner;
+pub(in crate::views) struct Planner {
+    /// The query names [`TIME`].
+    pub(in crate::views) adds_time: bool,
+}
 
 impl RelationPlanner for Planner {
     fn plan_relation(
@@ -93,7 +69,15 @@ impl RelationPlanner for Planner {
         let Some((name, given, alias)) = call.filter(|(name, ..)| FUNCTIONS.contains(&&**name)) else {
             return Ok(RelationPlanning::Original(Box::new(relation)));
         };
-        let given = given.iter().map(plain).collect::<Option<Vec<_>>>().unwrap_or_default();
+        let mut given = given.iter().map(plain).collect::<Option<Vec<_>>>().unwrap_or_default();
+        let mut keys = Vec::new();
+        if let Some(ast::Expr::Function(call)) = given.get(1).copied()
+            && call.name.to_string() == PARTITION
+            && name == "session"
+        {
+            keys.extend(arguments(call).iter().filter_map(plain));
+            given.remove(1);
+        }
         let (table, time, slide, size) = match (&*name, &given[..]) {
             ("tumble", [table, time, size]) => (table, time, Some(size), size),
             ("hop", [table, time, slide, size]) => (table, time, Some(slide), size),
@@ -107,7 +91,7 @@ impl RelationPlanner for Planner {
         let table =
             context.plan(Parser::new(&GenericDialect).try_with_sql(&table.to_string())?.parse_table_factor()?)?;
         let mut expression = |of: &&ast::Expr| context.sql_to_expr((*of).clone(), table.schema());
-        let time = expression(time)?;
+        let (time, keys) = (expression(time)?, keys.iter().map(&mut expression).collect::<Result<Vec<_>>>()?);
         let zone = match time.get_type(table.schema())? {
             DataType::Timestamp(_, zone) => zone,
             of if of.is_integer() => Some("UTC".into()),
@@ -134,12 +118,14 @@ impl RelationPlanner for Planner {
             slide_ms,
             calendar,
             of: DataType::Timestamp(TimeUnit::Microsecond, zone),
-            signature: Signature::any(2, Volatility::Immutable),
+            has_time: self.adds_time && !table.schema().has_column_with_unqualified_name(TIME),
         };
         if bound.slide_ms > Some(bound.size_ms) {
             return plan_err!("the slide of `hop` is longer than its size. Write hop(TABLE, TIME, SLIDE, SIZE)");
         }
-        let bounds = BOUNDS.map(|name| ScalarUDF::from(bound.clone()).call(vec![time.clone(), lit(name)]).alias(name));
+        let bounds = BOUNDS.into_iter().chain(bound.has_time.then_some(TIME)).map(|name| {
+            ScalarUDF::from(bound.clone()).call([&[time.clone(), lit(name)], &keys[..]].concat()).alias(name)
+        });
         let kept = table.schema().columns().into_iter().filter(|column| !BOUNDS.contains(&&*column.name));
         let plan = LogicalPlanBuilder::new(table).project(kept.map(Expr::Column).chain(bounds))?.build()?;
         Ok(RelationPlanning::Planned(Box::new(PlannedRelation::new(plan, alias.clone()))))
@@ -174,13 +160,15 @@ pub(super) fn milliseconds(interval: Expr) -> Result<u64> {
     )
 }
 
+/// Its arguments are the time, the name of the bound, and the keys of `partition by`.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub(super) struct Bound {
     pub(super) size_ms: u64,
     pub(super) slide_ms: Option<u64>,
     pub(super) calendar: Option<Calendar>,
+    /// [`TIME`] follows the bounds.
+    pub(super) has_time: bool,
     of: DataType,
-    signature: Signature,
 }
 
 impl ScalarUDFImpl for Bound {
@@ -189,7 +177,7 @@ impl ScalarUDFImpl for Bound {
     }
 
     fn signature(&self) -> &Signature {
-        &self.signature
+        &ANY
     }
 
     fn return_type(&self, _: &[DataType]) -> Result<DataType> {

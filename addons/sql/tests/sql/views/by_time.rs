@@ -17,24 +17,38 @@ use crate::assert_contains;
 
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(super) struct Event {
-    k: Option<String>,
-    v: Option<i64>,
+    pub k: Option<String>,
+    pub v: Option<i64>,
     ts: DateTime<Utc>,
-    ms: i64,
+    pub ms: i64,
+}
+
+impl Event {
+    /// Returns what follows the name of a table in DuckDB's `with`.
+    pub(super) fn values(events: &[Event]) -> String {
+        let row = |Event { k, v, ms, .. }: &Event| {
+            let k = k.as_ref().map_or("null".into(), |k| format!("'{k}'"));
+            format!("({k}, {}, epoch_ms({ms}), {ms})", v.unwrap())
+        };
+        format!("(k, v, ts, ms) as (values {})", Vec::from_iter(events.iter().map(row)).join(", "))
+    }
 }
 
 /// Its watermark closes all others. Results with its value are left out.
-const LAST: i64 = 999_999;
+pub(super) const LAST: i64 = 999_999;
 
 pub(super) fn event(k: impl Into<Option<&'static str>>, v: impl Into<Option<i64>>, second: i64) -> Event {
     let ts = DateTime::from_timestamp(second, 0).unwrap();
     Event { k: k.into().map(String::from), v: v.into(), ts, ms: ts.timestamp_millis() }
 }
 
-fn events<'g>(graph: &Graph<'g>, name: &str) -> EventStream<'g, Event> {
+pub(super) fn timed<'g>(source: DStream<'g, Event>, name: &str) -> EventStream<'g, Event> {
     let watermarks = Watermarks::bounded_out_of_orderness(seconds(100)).at_most_ahead(Duration::MAX).stand_still();
-    let source = graph.source(name, KafkaSource::subscribe("unused", [name]).json::<Event>());
     source.event_time(&format!("{name}-time"), |event| event.ms as u64, watermarks)
+}
+
+pub(super) fn events<'g>(graph: &Graph<'g>, name: &str) -> EventStream<'g, Event> {
+    timed(graph.source(name, KafkaSource::subscribe("unused", [name]).json()), name)
 }
 
 pub(super) fn pipeline(graph: &Graph<'_>, queries: &[String]) -> Result<()> {
@@ -42,7 +56,7 @@ pub(super) fn pipeline(graph: &Graph<'_>, queries: &[String]) -> Result<()> {
     e.clone().union(s.clone()).into_stream().count().sink("all", Collection::new().sink());
     for (at, query) in queries.iter().enumerate() {
         let view = Views::new().events("e", e.clone())?.events("s", s.clone())?.untyped(&format!("v{at}"), query)?;
-        view.stream()?.flat_map(|rows| lines(&rows)).sink(&format!("out{at}"), Collection::new().sink());
+        view.appending()?.stream()?.flat_map(|rows| lines(&rows)).sink(&format!("out{at}"), Collection::new().sink());
     }
     Ok(())
 }
@@ -52,7 +66,7 @@ pub(super) fn pond(queries: &[&str]) -> TestPond {
     TestPond::new(move |graph| pipeline(graph, &queries))
 }
 
-fn output(pond: &mut TestPond, sink: &str) -> Vec<String> {
+pub(super) fn output(pond: &mut TestPond, sink: &str) -> Vec<String> {
     let rows = pond.output(sink).values.into_iter().map(|row| row.as_str().unwrap().to_owned());
     rows.filter(|row| !row.contains(&LAST.to_string())).collect()
 }
@@ -74,7 +88,7 @@ pub(super) fn run(queries: &[&str], e: &[Event], s: &[Event], size: usize) -> Ve
     (0..queries.len()).map(|at| output(&mut pond, &format!("out{at}"))).collect()
 }
 
-fn sorted(mut rows: Vec<String>) -> Vec<String> {
+pub(super) fn sorted(mut rows: Vec<String>) -> Vec<String> {
     rows.sort();
     rows
 }
@@ -204,6 +218,13 @@ fn generated_queries() -> Vec<String> {
     let over = "over (partition by k order by ts, v)";
     queries.push(format!("select v, lag(v) {over} as a, lag(v, 2, -1) over (order by ts, v desc) as b from e"));
     queries.push(format!("select v, cast(floor(avg(v) {over}) as bigint) as a, v - lag(v) {over} as b from e"));
+    for frame in ["order by ts, v", "order by ts, v rows 3 preceding"] {
+        let [a, b] = ["stddev", "var_pop"]
+            .map(|call| format!("cast(floor(7.1 * {call}(v) over (partition by k {frame}) + 0.0123) as bigint)"));
+        queries.push(format!("select v, {a} as a, {b} as b from e"));
+    }
+    let numbered = "select v, row_number() over (partition by k order by ts, v) as a from e";
+    queries.push(format!("select v, a, 0 as b from ({numbered}) where a <= 3"));
     for bound in [
         "s.ts between e.ts - interval '5 seconds' and e.ts + interval '10 seconds'",
         "s.ms > e.ms + 2000 and e.ms + 15000 > s.ms and s.v % 2 = e.v % 2",
@@ -230,13 +251,7 @@ fn figures_and_joins_by_time_equal_those_of_duckdb_live_and_as_a_backlog() {
     let mut draw =
         |v: i64| event([Some("a"), Some("b"), None][below(3) as usize], v, 1000 + v * 2 + below(6) as i64 * 2);
     let (e, s) = (Vec::from_iter((0..90).map(&mut draw)), Vec::from_iter((0..90).map(&mut draw)));
-    let table = |events: &[Event]| {
-        let row = |Event { k, v, ms, .. }: &Event| {
-            let k = k.as_ref().map_or("null".into(), |k| format!("'{k}'"));
-            format!("({k}, {}, epoch_ms({ms}), {ms})", v.unwrap())
-        };
-        format!("(k, v, ts, ms) as (values {})", Vec::from_iter(events.iter().map(row)).join(", "))
-    };
+    let table = Event::values;
     let queries = generated_queries();
     let all = Vec::from_iter(queries.iter().enumerate().map(|(at, query)| format!("select {at}, * from ({query})")));
     let answers = query_files(&format!("with e {}, s {} {}", table(&e), table(&s), all.join(" union all "))).unwrap();

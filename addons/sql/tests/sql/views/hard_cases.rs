@@ -205,8 +205,14 @@ fn a_row_that_leaves_without_having_entered_stops_the_pipeline() {
                 let c = Int64Array::from_value(0, rows.len());
                 Ok(RecordBatch::try_from_iter([("a", Arc::new(a) as ArrayRef), ("c", Arc::new(c))]).unwrap())
             };
-            let views = Views::new().table_as("t", convert(Vec::new(), Vec::new())?.schema(), None, &table, convert);
-            views.untyped("v", sql)?.weighted()?.flat_map(|chunk| chunk.weights).sink("out", Collection::new().sink());
+            let key = millpond_sql::extend::TableKey { unique: None, found_by: None };
+            let views = Views::new().table_as("t", convert(Vec::new(), Vec::new())?.schema(), key, &table, convert);
+            views
+                .untyped("v", sql)?
+                .changing()?
+                .weighted()?
+                .flat_map(|chunk| chunk.weights)
+                .sink("out", Collection::new().sink());
             Ok(())
         });
         pond.feed("t", [put(1, "x", 1)].map(json)).tick().stop_gracefully().unwrap();
@@ -249,8 +255,11 @@ impl TableChange for Captured {
 fn a_truncation_removes_all_earlier_rows() {
     let mut pond = TestPond::new(|graph| {
         let table = fed(graph, "t").map(Captured).as_table(|row| row.a.unwrap());
-        let changes =
-            Views::new().table("t", &table)?.untyped("v", "select c, max(a) from t group by c")?.weighted()?;
+        let changes = Views::new()
+            .table("t", &table)?
+            .untyped("v", "select c, max(a) from t group by c")?
+            .changing()?
+            .weighted()?;
         changes
             .flat_map(|chunk| lines(&chunk.rows).into_iter().zip(chunk.weights))
             .sink("v-out", Collection::new().sink());

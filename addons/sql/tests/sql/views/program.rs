@@ -125,7 +125,7 @@ pub(super) fn describe<'g>(
             earlier.push((name.as_str(), table));
             continue;
         }
-        let view = inputs.untyped(name, sql)?;
+        let view = inputs.untyped(name, sql)?.changing()?;
         results.push(match (form, view.only_appends(), view.key_columns().map(<[_]>::to_vec)) {
             (Form::Stream, ..) | (Form::StreamIfAppending, true, _) => {
                 view.stream()?.flat_map(|rows| lines(&rows).into_iter().map(|row| (row, 1)))

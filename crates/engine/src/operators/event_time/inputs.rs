@@ -3,19 +3,22 @@
 use std::sync::Arc;
 
 use millpond_connector::Legacy;
-use millpond_connector::error::Result;
+use millpond_connector::error::{Error, Result};
 use millpond_connector::incidents::{Incident, Incidents};
 use millpond_state::{Operator, Partition};
 
 use super::mark::Mark;
 use super::reading::{Reading, Report};
 use super::safeguards::{OfSource, Safeguards, confirm};
-use super::watermarks::{InSilence, Silences, Watermarks};
+use super::watermarks::{END_MS, InSilence, Silences, Watermarks};
 use crate::compute::exec::{Effect, Task};
 use crate::compute::rdd::{RddEnv, Value};
 use crate::graph::Graph;
 use crate::graph::run::BatchRun;
 use crate::operators::state::{PartitionKeys, Salts, Stateful};
+
+/// A plan that lists this name ends event time (docs/formats.md).
+pub(crate) const END_CLOCK: &str = "/end";
 
 /// Returns the partitions of a source in a batch.
 type Read = Box<dyn Fn(&BatchRun) -> Result<Arc<Reading>> + Send + Sync>;
@@ -83,6 +86,8 @@ pub(super) struct Advanced {
     /// All inputs together, without pacing.
     pub(super) report: Report,
     pub(super) held_back_by: Option<Arc<str>>,
+    /// The time of the newest record, once all sources have run to their end.
+    pub(super) ended_ms: Option<u64>,
 }
 
 /// The inputs of an operator, or of the writer of a shuffle, in a batch.
@@ -92,6 +97,8 @@ pub(super) struct Inputs {
     pub(super) env: Arc<RddEnv>,
     pub(super) legacy: Arc<Legacy>,
     pub(super) salts: Arc<Salts>,
+    /// The batch ends event time.
+    pub(super) is_end: bool,
     elapsed_ms: u64,
     guards: Operator<Safeguards>,
 }
@@ -107,7 +114,7 @@ impl Inputs {
             Box::new(|table, heritage| table.change_inherited(heritage, &|guards| guards.sources.clear()))
         });
         graph.add_operator(state.clone());
-        let salts = Arc::<Salts>::default();
+        let (salts, outside) = (Arc::<Salts>::default(), graph.outside());
         Box::new(move |run| {
             let read = |origin: &Origin| Ok((origin.clone(), (origin.source.reading)(run)?));
             let (readings, guards) = (origins.iter().map(read).collect::<Result<_>>()?, state.operator()?);
@@ -118,6 +125,7 @@ impl Inputs {
                 legacy,
                 env: run.env.clone(),
                 salts: salts.clone(),
+                is_end: !run.is_missed && outside.occasion().tables.iter().any(|(name, _)| name == END_CLOCK),
                 elapsed_ms: run.elapsed_ms,
                 guards,
             })
@@ -197,7 +205,7 @@ impl Inputs {
     }
 
     /// Advances the watermarks of all sources of an application with one task, and combines them.
-    pub(super) fn advance(&self, marks: &mut Vec<(String, Mark)>, guards: &mut Safeguards) -> Advanced {
+    pub(super) fn advance(&self, marks: &mut Vec<(String, Mark)>, guards: &mut Safeguards) -> Result<Advanced> {
         marks.retain(|(name, _)| self.has(name));
         let mut sources = Vec::new();
         for (Origin { source, held_ms }, reading) in self.readings.iter().filter(|(origin, _)| origin.is_source()) {
@@ -206,6 +214,27 @@ impl Inputs {
                 marks.len() - 1
             });
             let mark = &mut marks[place].1;
+            if mark.has_ended() && reading.oldest().is_some() {
+                return Err(Error::configuration(format!(
+                    "`{}` has run to its end and closed all windows, so its further records would be late. Run all input again, with a \
+                     new directory and empty outputs",
+                    source.name
+                )));
+            }
+            if self.is_end {
+                mark.end();
+            }
+            if mark.has_ended() {
+                let (name, end_ms) = (source.name.clone(), Some(END_MS.saturating_sub(*held_ms)));
+                sources.push(Standing {
+                    name,
+                    watermark_ms: end_ms,
+                    reached_ms: end_ms,
+                    surveyed_ms: None,
+                    is_idle: false,
+                });
+                continue;
+            }
             let surveyed_ms = self.advance_source(source, reading, mark, guards).surveyed_ms;
             let [watermark_ms, reached_ms] = [mark.watermark_ms, mark.reached_ms(source.settings)]
                 .map(|time_ms| Some(time_ms?.saturating_sub(*held_ms)));
@@ -230,11 +259,15 @@ impl Inputs {
             watermark_ms: confirm(&mut guards.proposal, common(|source| source.watermark_ms), batch_ms, idle_until_ms),
             report: Report { watermark_ms: common(|source| source.reached_ms), is_idle, as_of_ms: batch_ms },
             held_back_by: awaited.min_by_key(|source| source.watermark_ms).map(|source| source.name.clone()),
+            ended_ms: None,
         };
+        if !marks.is_empty() && marks.iter().all(|(_, mark)| mark.has_ended()) {
+            advanced.ended_ms = Some(marks.iter().filter_map(|(_, mark)| mark.newest_ms()).max().unwrap_or(0));
+        }
         if !self.legacy.operators.watermarks_pass_operators {
             self.limit(&mut advanced, sources.len());
         }
-        advanced
+        Ok(advanced)
     }
 
     /// Keeps the watermark behind the operators on the way. A new one knows less about the sources, and has its results later (ET28).

@@ -253,6 +253,7 @@ impl<K: Key, V: Send + 'static, R: Rules<V>> Compute<(u64, (K, R::Output))> for 
         let mut call = Call {
             before_ms: pass.before_ms,
             after_ms: pass.agenda.watermark_ms,
+            ended_ms: pass.ended_ms(),
             first: lock(&self.pages.0, partition, task),
             second: lock(&self.pages.1, partition, task),
             locked: self.rules.lock(partition, task)?,

@@ -120,6 +120,8 @@ pub(super) struct Call<A: Item, B: Item, U> {
     /// The watermark before the batch, and the time up to which keys are due in it.
     pub(super) before_ms: u64,
     pub(super) after_ms: u64,
+    /// The time of the newest record, once the input has run to its end.
+    pub(super) ended_ms: Option<u64>,
     /// The pages of the key's timelines.
     pub(super) first: Overflow<A>,
     pub(super) second: Overflow<B>,

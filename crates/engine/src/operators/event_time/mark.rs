@@ -5,11 +5,13 @@ use serde::{Deserialize, Serialize};
 
 use super::reading::Reading;
 use super::safeguards::{OfSource, confirm};
-use super::watermarks::{InSilence, Watermarks};
+use super::watermarks::{END_MS, InSilence, Watermarks};
 use crate::graph::source::Surveyed;
 
 /// Time without a survey after which a source counts as out of reach, and the silence of its partitions begins anew.
 const UNSURVEYED_LIMIT_MS: u64 = 5000;
+/// The watermark of a source that has run to its end. No record can take it there.
+const ENDED_MS: u64 = 3 * END_MS;
 
 /// The watermark of one source after a batch.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
@@ -38,6 +40,18 @@ impl Mark {
     /// Returns one that knows no partition yet.
     pub(super) fn at(watermark_ms: Option<u64>) -> Self {
         Mark { watermark_ms, partitions: Vec::new() }
+    }
+
+    pub(super) fn end(&mut self) {
+        self.watermark_ms = Some(ENDED_MS);
+    }
+
+    pub(super) fn has_ended(&self) -> bool {
+        self.watermark_ms >= Some(ENDED_MS)
+    }
+
+    pub(super) fn newest_ms(&self) -> Option<u64> {
+        self.partitions.iter().filter_map(|partition| partition.newest_ms).max()
     }
 
     pub(super) fn knows_partitions(&self) -> bool {
@@ -132,8 +146,7 @@ impl Mark {
         let active = self.partitions.iter().filter(|partition| !partition.is_idle(settings));
         // `None` is less than any time: a partition without a record holds the watermark.
         let slowest_ms = active.map(|partition| partition.newest_ms).min();
-        let newest_ms =
-            slowest_ms.unwrap_or_else(|| self.partitions.iter().filter_map(|partition| partition.newest_ms).max());
+        let newest_ms = slowest_ms.unwrap_or_else(|| self.newest_ms());
         newest_ms.map(|newest_ms| newest_ms.saturating_sub(settings.bound_ms))
     }
 }

@@ -59,6 +59,7 @@ use std::sync::atomic::AtomicU64;
 pub(crate) use crate::graph::source::Surveyed;
 #[cfg(feature = "calendar")]
 pub use calendar::Period;
+pub(crate) use inputs::END_CLOCK;
 pub use join::Side;
 pub use late::Late;
 pub use open_windows::{Revision, Timing};

@@ -107,7 +107,7 @@ impl EventBatch {
         };
         task.event_time(EventTime {
             operator,
-            watermark_ms: pass.noted.watermark_ms,
+            watermark_ms: pass.ended_ms().or(pass.noted.watermark_ms),
             held_back_by,
             late,
             late_by_pacing,
@@ -135,7 +135,7 @@ impl EventBatch {
                     inputs.update(state, partition, task, |progress| Ok(progress.advance(inputs, guards, pace_ms)))?
                 }
                 None if self.has_tasks => Advanced::default(),
-                None => inputs.advance(&mut noted.marks, guards),
+                None => inputs.advance(&mut noted.marks, guards)?,
             };
             let own_ms =
                 advanced.watermark_ms.map(|ms| ms.saturating_sub(self.slack_ms).min(self.table_ms.unwrap_or(u64::MAX)));
@@ -171,6 +171,10 @@ impl EventBatch {
 }
 
 impl Pass {
+    pub(super) fn ended_ms(&self) -> Option<u64> {
+        self.advanced.ended_ms
+    }
+
     /// Takes the encoded keys out of a bucket.
     pub(super) fn take_keys(&mut self, bucket: u64, legacy: &Legacy) -> Result<Vec<u8>> {
         if legacy.operators.taken_buckets_are_forgotten {

@@ -124,6 +124,6 @@ impl Progress {
             all.iter_mut().for_each(|report| report.is_idle &= report.watermark_ms.is_none());
         }
         let report = self.combined.advance(&all, env.batch.as_ms(), pace_ms);
-        Advanced { watermark_ms: self.combined.watermark_ms, report, held_back_by }
+        Advanced { watermark_ms: self.combined.watermark_ms, report, held_back_by, ended_ms: None }
     }
 }

@@ -258,6 +258,7 @@ mod tests {
                 due: Default::default(),
                 before_ms,
                 after_ms: 40,
+                ended_ms: None,
                 first: None,
                 second: None,
                 locked: None,

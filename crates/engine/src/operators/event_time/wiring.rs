@@ -14,7 +14,7 @@ use super::late::{Late, Lates};
 use super::logic::{Holds, Rules};
 use super::pass::EventBatch;
 use super::progress::Progress;
-use super::watermarks::Silences;
+use super::watermarks::{END_MS, Silences};
 use super::{EventStream, Trail};
 use crate::compute::rdd::{Key, Rdd};
 use crate::graph::Graph;
@@ -205,11 +205,12 @@ impl Wiring {
 
     fn batch(&self, run: &BatchRun, table_ms: Option<u64>) -> Result<EventBatch> {
         let is_cancelled = run.env.legacy().operators.cancelled_lateness.has(&self.lates.operator);
+        let inputs = (self.inputs)(run)?;
         Ok(EventBatch {
             holds: self.holds,
             slack_ms: if is_cancelled { 0 } else { self.slack_ms.load(Ordering::Relaxed) },
-            table_ms,
-            inputs: (self.inputs)(run)?,
+            table_ms: table_ms.map(|table_ms| if inputs.is_end { END_MS } else { table_ms }),
+            inputs,
             has_tasks: self.progress.is_some(),
             progress: self.progress.as_ref().filter(|_| !run.is_missed).map(|state| state.operator()).transpose()?,
             own: (self.own.source.reading)(run)?,

@@ -12,6 +12,7 @@ pub(crate) mod derived;
 mod edits;
 pub(crate) mod fills;
 mod groups;
+pub(crate) mod handles;
 pub(crate) mod joins;
 pub(crate) mod keyed;
 pub(crate) mod loads;

@@ -100,7 +100,7 @@ impl Driver {
         tracing::debug!(batch = %planned.last, records = planned.records, "planned");
         self.journal.push(plan, logged);
         // The last batch of a backlog ends its interval, and with it the windows that are due.
-        let has_more = || self.inputs.have_pending() || planned.records > 0 && !self.machine.is_on_grid(planned.last);
+        let has_more = || self.inputs.owe_plan() || planned.records > 0 && !self.machine.is_on_grid(planned.last);
         Ok(Event::Planned { plan: planned, waiting: self.clock.is_stopping() && has_more() })
     }
 
@@ -314,7 +314,8 @@ impl Driver {
     fn stop_receiving(&mut self) {
         for (number, source) in self.inputs.sources.iter_mut().enumerate() {
             self.reporting.waits_for(format!("source `{}` to stop receiving", source.name()));
-            let left = self.clock.stop_time_left().unwrap_or_else(|| self.settings.graceful_stop_timeout());
+            let timeout = self.settings.graceful_stop_timeout();
+            let left = self.clock.stop_time_left().map_or(timeout, |left| left.min(timeout));
             // Reserve the rest for the last batches and the checkpoint.
             if let Err(error) = source.stop_receiving(left.mul_f64(SHARE_OF_SOURCES)) {
                 let error = error.context(format!("source `{}`", source.name()));

@@ -45,6 +45,7 @@ use super::pacing::fair_scheduling::Turn;
 use super::sinks::Outputs;
 use super::sinks::barriers::Barriers;
 use super::sources::Inputs;
+use super::sources::end::End;
 use super::state::ProgramState;
 use super::state::questions::Questions;
 use super::task::alone::Alone;
@@ -71,6 +72,8 @@ use resources::Resources;
 
 /// Maximum time between two steps, so that metrics and probes are current while nothing happens.
 const SAMPLE_LIMIT: Duration = Duration::from_secs(2);
+/// The timeout of the stop at the end of the input, which closes all windows and awaits all calls.
+const END_LIMIT: Duration = Duration::from_hours(365 * 24);
 
 /// Whether the context continues, and if not, the error that stops it.
 pub(crate) type Flow = ControlFlow<Option<Error>>;
@@ -143,10 +146,7 @@ impl Driver {
             None => Ok(self.tick()),
         };
         match event {
-            // The last batches come after those that were left out.
-            Ok(Some(Event::StopGracefully)) => [Event::Woken(self.clock.now_ms()), Event::StopGracefully]
-                .into_iter()
-                .try_for_each(|event| self.handle(event))?,
+            Ok(Some(Event::StopGracefully)) => self.stop_gracefully()?,
             Ok(Some(event)) => self.handle(event)?,
             Ok(None) => {}
             Err(failure) => return Flow::Break(failure),
@@ -163,6 +163,11 @@ impl Driver {
             }
         }
         self.hurry()?;
+        let may_end = self.machine.is_live() && !self.clock.is_stopping();
+        if may_end && self.inputs.reach_end(self.machine.planned, self.machine.committed) {
+            self.clock.begin_stop(END_LIMIT);
+            self.stop_gracefully()?;
+        }
         self.serve_questions();
         self.pass_barriers();
         self.look_at_orders();
@@ -170,6 +175,12 @@ impl Driver {
         self.attend_couriers()?;
         self.finish_calls()?;
         self.follow()
+    }
+
+    /// The last batches come after those that were left out.
+    fn stop_gracefully(&mut self) -> Flow {
+        self.handle(Event::Woken(self.clock.now_ms()))?;
+        self.handle(Event::StopGracefully)
     }
 
     /// Returns the time for the machine, unless a batch is due that has to wait for records or for its turn.
@@ -217,6 +228,7 @@ impl Driver {
             self.calls_due(now),
             self.backlog_due(now),
             self.request_due(),
+            (self.inputs.end == End::Reading).then(|| now + waiting::STEP),
             self.clock.runtime.has_threads().then(|| now + SAMPLE_LIMIT),
         ]
         .into_iter()

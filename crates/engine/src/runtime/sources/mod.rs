@@ -4,19 +4,23 @@ pub(crate) mod align;
 pub(crate) mod arrivals;
 pub(crate) mod catch_up;
 pub(crate) mod deadlines;
+pub(crate) mod end;
 pub(crate) mod end_offsets;
 pub(crate) mod extent;
 pub(crate) mod holds;
 pub(crate) mod limits;
 pub(crate) mod requests;
 pub(crate) mod seek;
+mod unlogged;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
 use self::arrivals::ArrivalTimes;
+use self::end::End;
 use self::holds::{Budgets, Holds, Moment};
+use self::unlogged::UnloggedPlan;
 use super::mailbox::{Mailbox, Message};
 use crate::graph::source::{AnySource, Input};
 use crate::observe::at_work::AtWork;
@@ -49,6 +53,7 @@ pub(crate) struct Inputs {
     pub(crate) deadlines: deadlines::Deadlines,
     pub(crate) catch_up: catch_up::CatchUp,
     pub(crate) division: Division,
+    pub(crate) end: End,
     /// Only shuffles are read.
     drains: bool,
     /// That holds for the batches up to this one. A result over all tasks would lack those that had other steps then.
@@ -82,18 +87,6 @@ pub(crate) struct Inputs {
     pub(crate) notes_spans: bool,
     /// By source: when the oldest record that the newest plan has left behind has arrived, in ms.
     left_since: BTreeMap<usize, u64>,
-}
-
-/// A plan that is not in the log yet. After a failure it is completed later with the same batches, because a source
-/// never returns the same records to another plan.
-pub(crate) struct UnloggedPlan {
-    /// How far each versioned table is complete.
-    tables: Vec<(String, u64)>,
-    elapsed_ms: Option<u64>,
-    span_ms: Option<u64>,
-    extent: Extent,
-    /// By source, for the sources queried so far.
-    sources: BTreeMap<usize, SourcePlan>,
 }
 
 /// What the next plan may contain.
@@ -139,6 +132,9 @@ impl Inputs {
         let mut sources = std::mem::take(&mut parts.graph.sources);
         for source in &mut sources {
             settings.align_ms.into_iter().for_each(|limit_ms| source.expect_use(Use::Aligned(limit_ms)));
+            if settings.runs_to_end {
+                source.expect_use(Use::ToTheEnd);
+            }
         }
         let holds = Holds::new(std::mem::take(&mut parts.tables.joins), settings);
         let in_flight = parts.calls.in_flight.iter().copied().min();
@@ -153,6 +149,7 @@ impl Inputs {
             sources,
             catch_up,
             division,
+            end: if settings.runs_to_end { End::Reading } else { End::Never },
             drains: settings.drains,
             drains_until: if settings.drains { BatchTime::NEVER } else { parts.shuffles.drained_until },
             unplanned: Arc::default(),
@@ -198,6 +195,7 @@ impl Inputs {
     pub(crate) fn start(&mut self, blocks: Vec<(BlockId, String)>, context: &SourceContext<'_>) -> Result<()> {
         let SourceContext { settings, log, clock, zero, observer, mailbox } = context;
         self.holds.reset();
+        self.end = self.end.restarted();
         self.deadlines.reset();
         self.announce_capacity();
         let mut by_source: BTreeMap<String, Vec<BlockId>> = BTreeMap::new();
@@ -261,6 +259,7 @@ impl Inputs {
         let mut plan = match self.begun.take() {
             Some(begun) => begun,
             None => {
+                self.begin_plan();
                 self.deadlines.begin(&mut self.sources, until, limits.is_stopping)?;
                 let extent = self.extent(time, until, limits)?;
                 UnloggedPlan { extent, sources: BTreeMap::new(), tables: Vec::new(), elapsed_ms: None, span_ms: None }
@@ -285,7 +284,8 @@ impl Inputs {
             .filter(|number| !sources.contains_key(number))
             .map(|number| {
                 (
-                    self.is_held(number, limits.is_stopping)
+                    self.end == End::Planned
+                        || self.is_held(number, limits.is_stopping)
                         || limits.elapsed_ms == Some(0) && extent.too_early[number],
                     number,
                 )
@@ -328,6 +328,7 @@ impl Inputs {
         }
         *tables = self.holds.complete(&mut self.sources, extent.last.as_ms());
         tables.extend(self.deadlines.clocks(extent.last));
+        tables.extend(self.end.clock());
         *elapsed_ms = limits.elapsed_ms;
         Ok(())
     }
@@ -434,7 +435,7 @@ impl Inputs {
 
     /// Like [`have_pending`](Self::have_pending), but includes records of a plan that is not in the log yet.
     pub(crate) fn have_unlogged(&self) -> bool {
-        self.begun.is_some() || self.have_pending()
+        self.begun.is_some() || self.owe_plan()
     }
 
     pub(crate) fn release(&mut self, committed: BatchTime) {
@@ -485,16 +486,4 @@ fn unchanged(positions: &[PartitionPosition]) -> Plan {
 /// Returns a source's part of a plan.
 fn planned<'p>(plan: &'p BatchPlan, source: &str) -> Option<&'p Plan> {
     plan.sources.iter().find(|planned| planned.source == *source).map(|planned| &planned.plan)
-}
-
-impl UnloggedPlan {
-    /// Returns the plan, whose hash continues that of all earlier plans.
-    pub(crate) fn chained(self, chain: u64, lead_ms: Option<u64>) -> BatchPlan {
-        let UnloggedPlan { extent: Extent { first, last, .. }, sources, tables, elapsed_ms, span_ms } = self;
-        let sources = sources.into_values().collect();
-        let mut plan =
-            BatchPlan { first, last, sources, tables, elapsed_ms, span_ms, lead_ms, chain: 0, earlier: None };
-        plan.chain = plan.chain_from(chain);
-        plan
-    }
 }
