@@ -51,7 +51,7 @@ fn with_options(source: &Arguments<'_>) -> Result<FileSource> {
     let path = source.text("path")?;
     let mut files = match object_files(source)? {
         Some(objects) => FileSource::store(objects),
-        None if path.contains('*') || (path.contains(['?', '[']) && !Path::new(&path).is_dir()) => {
+        None if path.contains('*') || (path.contains(['?', '[']) && !Path::new(&path).exists()) => {
             FileSource::glob(path)
         }
         None => FileSource::directory(path),

@@ -47,6 +47,10 @@ class Node:
     """The further inputs of a query or of entities."""
     row_type: RowType | None = None
     has_declared_columns: bool = False
+    keyed_by: Callable[[Any], object] | None = None
+    """The function of `key_by`."""
+    pairs: Node | None = None
+    """The stream that `to_table` was called on."""
 
     def split_unless(self, check: _functions.Function) -> None:
         """If this is the first stream of `split_errors`, sends the records for which `check` raises to the second one."""

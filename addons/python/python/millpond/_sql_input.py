@@ -105,6 +105,8 @@ def row_type_of(node: Node) -> RowType | None:
     """Follows a stream back to a declaration, through the operators that keep its records."""
     if node.row_type is not None or node.input is None:
         return node.row_type
+    if node.pairs is not None:
+        return _table_of(node.pairs)
     if node.step is not None and node.step.kind == "map":
         function = node.step.function
         result = function if isinstance(function, type) else _types.hints(function).get("return")
@@ -116,6 +118,18 @@ def row_type_of(node: Node) -> RowType | None:
         return None
     found = row_type_of(node.input)
     return found if node.other is None or row_type_of(node.other) == found else None
+
+
+def _table_of(pairs: Node) -> RowType | None:
+    """Returns the annotations of the rows and the keys that `to_table` gets."""
+    if pairs.keyed_by is not None and pairs.input is not None:
+        rows = row_type_of(pairs.input)
+        return rows and rows._replace(key=_types.hints(pairs.keyed_by).get("return"))
+    found = row_type_of(pairs)
+    if found is None or len(parts := elements_of(found.row)) != 2:
+        return None
+    options = [option for option in _rows.options_of(parts[1]) if option is not type(None)]
+    return RowType(options[0] if len(options) == 1 else parts[1], parts[0])
 
 
 def table(name: str, row_type: RowType | None, *, has_keys: bool = False) -> dict[str, Any]:

@@ -58,8 +58,8 @@ def checked_format(format: Format) -> Format:
 class FileSource(Source):
     """The lines, JSON values or CSV rows of the files that appear or grow in a directory. They may be compressed with gzip or zstd.
 
-    `path` is a directory, a pattern with `*`, `?` or `[a-z]`, or a URL such as `s3://bucket/prefix`, `gs://...` or `az://...`. An object
-    store takes its credentials from the environment, or from `settings`. Subdirectories named `key=value` are read too. With
+    `path` is a file, a directory, a pattern with `*`, `?` or `[a-z]`, or a URL such as `s3://bucket/prefix`, `gs://...` or `az://...`. An
+    object store takes its credentials from the environment, or from `settings`. Subdirectories named `key=value` are read too. With
     `existing_files=False`, the first start skips the files that are there.
 
     With `future_files`, a file whose modification time is ahead does not wait. `filter` gets the path of each file, and

@@ -2,6 +2,7 @@
 
 import asyncio
 import math
+import operator
 import os
 import signal
 import sys
@@ -9,7 +10,7 @@ import threading
 from collections.abc import Callable, Sequence
 from concurrent.futures import Future
 from queue import SimpleQueue
-from typing import Any, Literal, get_args, overload
+from typing import Any, Literal, get_args, is_typeddict, overload
 
 from millpond import (
     _codec,
@@ -23,6 +24,7 @@ from millpond import (
     _process,
     _results,
     _rows,
+    _sql_input,
     _table_keys,
     _typed,
     _version,
@@ -31,7 +33,7 @@ from millpond import (
 from millpond._plan import Node, Plan, RowType
 from millpond._stream import Stream
 from millpond._types import Duration, milliseconds
-from millpond.connectors import Path, Settings, Source, as_list, as_texts
+from millpond.connectors import FileSource, Path, Settings, Source, as_list, as_texts
 from millpond.entities import Entities, Entity
 from millpond.errors import ConfigurationError, DeadLetter
 from millpond.events import EventStream
@@ -232,13 +234,29 @@ class StreamingContext:
         return Entities(self._plan, name, entity)
 
     def table[T](
-        self, name: str, source: KafkaSource | Keyed | PostgresSource | Channel[Any] | Queue[Any], row_type: type[T]
+        self,
+        name: str,
+        source: KafkaSource | Keyed | PostgresSource | FileSource | Channel[Any] | Queue[Any],
+        row_type: type[T],
+        *,
+        key: str | None = None,
     ) -> Table[Any, T]:
         """Reads a compacted topic, and keeps the newest row of each key as the state `NAME.table`. A tombstone removes its row.
 
         Keys are `str`, unless the source is the result of `records(key_type)` or of `debezium()`. A `Channel` or a `Queue` must get
-        pairs of a key and a row or None. A `PostgresSource` of one table has its primary key.
+        pairs of a key and a row or None. A `PostgresSource` of one table has its primary key. A `FileSource` needs the name
+        of the field that is the `key`.
         """
+        if isinstance(source, FileSource) != (key is not None):
+            raise TypeError("a table of a FileSource needs the name of a field as its `key`, and other sources have their own")
+        if key is not None:
+            if key not in (fields := _sql_input.hints_of(row_type)):
+                raise TypeError(f"table `{name}` has the key {key!r}, but its rows have the fields {list(fields)}")
+            key_of = operator.itemgetter(key) if is_typeddict(row_type) else operator.attrgetter(key)
+            pairs = self.source(name, source, row_type).key_by(key_of)
+            by_field: Table[Any, T] = Table(pairs, f"{name}.table")
+            by_field._node.row_type = RowType(row_type, fields[key])
+            return by_field
         if isinstance(source, PostgresSource):
             if len(source._arguments["tables"]) != 1:
                 raise TypeError("table needs a source of one table. For several, call source(), and then as_table() for each")

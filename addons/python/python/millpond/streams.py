@@ -114,7 +114,9 @@ class DStream[T](Outside[T], Collecting[T]):
     def key_by[K](self, function: Callable[[T], K]) -> DStream[tuple[K, T]]:
         """Makes each record the value of the key that a function returns for it."""
         checked(function, "key_by")
-        return self.map(lambda record: (function(record), record))
+        pairs = self.map(lambda record: (function(record), record))
+        pairs._node.keyed_by = function
+        return pairs
 
     def map_values[K, V, U](self: DStream[tuple[K, V]], function: Callable[[V], U]) -> DStream[tuple[K, U]]:
         """Replaces the value of each pair. Unlike `map`, it can stand between `shuffle` and an operator with state."""
@@ -275,7 +277,9 @@ class DStream[T](Outside[T], Collecting[T]):
 
     def to_table[K, V](self: DStream[tuple[K, V | None]], name: str) -> tables.Table[K, V]:
         """Keeps the newest value of each key as state. None removes its key."""
-        return tables.Table(self, name)
+        table: tables.Table[K, V] = tables.Table(self, name)
+        table._node.pairs = self._node
+        return table
 
     def as_events(self) -> DStream[T]:
         """Says that each record is a fact of its own, like `toStream` in Kafka Streams. It changes neither records nor stored state.

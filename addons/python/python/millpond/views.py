@@ -17,7 +17,8 @@ class View[T]:
     def __init__(self, plan: Plan, name: str, query: str, row_type: object, inputs: Mapping[str, Stream]) -> None:
         if not inputs or not all(isinstance(one, Stream) for one in inputs.values()):
             raise TypeError(
-                f"view `{name}` needs its streams and tables as keywords, such as orders=stream, but it got {inputs!r:.200}"
+                f"view `{name}` needs its streams and tables as keywords, such as orders=stream, but it got {inputs!r:.200}. "
+                "To join a file, read it with StreamingContext.table"
             )
         self._plan, self._name = plan, name
         self._node = _sql.node_of(plan, query, row_type, inputs, name)

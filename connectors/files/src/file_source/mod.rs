@@ -96,9 +96,13 @@ impl<T> fmt::Debug for FileSource<T> {
 }
 
 impl FileSource<String> {
-    /// Reads the text lines of all files in a directory. Subdirectories are ignored, except those named `key=value`.
+    /// Reads the text lines of all files in a directory. Subdirectories are ignored, except those named `key=value`. The path
+    /// can also be that of one file.
     pub fn directory(path: impl AsRef<Path>) -> Self {
-        FileSource::new(Place::local(LocalFiles::directory(path)))
+        match path.as_ref().to_str().filter(|_| path.as_ref().is_file()) {
+            Some(file) => FileSource::glob(glob::Pattern::escape(file)),
+            None => FileSource::new(Place::local(LocalFiles::directory(path))),
+        }
     }
 
     /// Reads the text lines of all files that match a pattern with `*`, `?`, `[a-z]` and `**`, and of the files in

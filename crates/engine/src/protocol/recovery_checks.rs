@@ -252,7 +252,14 @@ pub(crate) fn check_settings(earlier: &Fingerprint, now: &Fingerprint) -> Result
         let tops = earlier.top_of(name).zip(now.top_of(name)).filter(|(was, is)| was < is);
         let tops = tops.map(|(was, is)| [was, is].map(|n| format!("a top {n}")));
         if let Some([was, is]) = tops.or(settings.map(|(was, is)| [was, is].map(str::to_owned))) {
-            let name = of_view(name).map_or(&**name, |(view, _)| view);
+            if let Some((view, _)) = of_view(name) {
+                return Err(Error::configuration(format!(
+                    "view `{view}` has another query, which its state does not fit. To begin it anew: 1. Give it another name, and call \
+                     .removed(\"{view}\") {ON_THE_BUILDER}. 2. Give its mirrors new names and empty targets, and call removed for the old \
+                     ones. 3. To read the earlier records of a stream again, do the same with its source and its event_time. To go on \
+                     without them, call accept_changed_program() for one start. All other operators keep their state"
+                )));
+            }
             return Err(Error::configuration(format!(
                 "`{name}` had {was}, and has {is} now, which its state does not fit. To begin it anew, give it another name, and call \
                  .removed(\"{name}\") {ON_THE_BUILDER}. All other operators keep their state"
