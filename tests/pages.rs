@@ -111,6 +111,9 @@ struct Watch;
 #[doc = include_str!("../docs/how-to/tune.md")]
 struct Tune;
 
+#[doc = include_str!("../docs/how-to/backfill.md")]
+struct Backfill;
+
 #[doc = include_str!("../docs/how-to/test.md")]
 struct Test;
 

@@ -2,6 +2,7 @@
 
 import json
 import os
+import signal
 import time
 from dataclasses import dataclass
 from datetime import UTC, datetime, timedelta
@@ -9,7 +10,7 @@ from typing import NamedTuple
 
 import millpond as mp
 import pytest
-from conftest import PACKAGE, put
+from conftest import PACKAGE, lines_in, put
 from pipelines import collect
 
 START_MS = 1_740_000_000_000 // 86_400_000 * 86_400_000
@@ -60,6 +61,26 @@ def test_windows_close_whatever_the_order_of_the_files_and_later_input_is_refuse
     sales_in(tmp_path, "late", ("a", 400_000))
     with pytest.raises(mp.ConfigurationError, match=r"`time` has run to its end.*new directory"):
         days()
+
+
+HOURS = """
+import millpond as mp
+
+app = mp.StreamingContext("hours", directory="pond", batch_interval=0.05)
+sales = app.source("sales", mp.FileSource("in"), dict).event_time("time", lambda sale: sale["ms"], out_of_orderness=3600)
+sales.key_by(lambda _: "all").tumbling(3600).count("hours").map(lambda pair: pair[1]).sink("out", mp.FileSink("out"))
+app.run_to_end()
+"""
+
+
+@pytest.mark.parametrize("point", ["plan-synced", "state-applied", "files-renamed"])
+def test_each_window_is_written_once_however_late_the_run_is_killed(start, tmp_path, point):
+    sales_in(tmp_path, "a", *[("a", 3600 * hour) for hour in (0, 1, 1, 2, 2, 2)])
+    ends = []
+    while 0 not in ends:
+        ends.append(start(HOURS, MILLPOND_FAILPOINTS=f"{point}=kill@{len(ends) + 1}").wait())
+        assert ends[-1] in (0, -signal.SIGKILL)
+    assert len(ends) > 1 and sorted(lines_in(tmp_path / "out")) == ["1", "2", "3"]
 
 
 def shop_of(sale: Sale) -> Shop:

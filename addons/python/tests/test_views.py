@@ -4,6 +4,7 @@ import enum
 import json
 import random
 import signal
+import time
 from collections import Counter
 from dataclasses import make_dataclass
 from datetime import timedelta
@@ -19,6 +20,7 @@ from confluent_kafka import Producer
 from conftest import lines_in, put
 from pipelines import collect, source
 from test_changes import psql, server, shop  # noqa: F401
+from test_connectors import create
 from test_mirrors import context, wait
 from test_sql import EVERYTHING, NOON, Everything, Order, Status
 
@@ -208,6 +210,39 @@ def test_a_view_in_a_cluster_has_the_rows_of_all_tasks(brokers, tmp_path):
         producer.flush()
         site.until(running, lambda changes: dict(changes) == {name: [name, 3] for name in "abcd"})
         wait(running, "the state", lambda: running.state(turnover).get_many("abcd") == [(name, 3) for name in "abcd"])
+
+
+def test_queries_by_time_have_the_rows_of_four_tasks(brokers, tmp_path):
+    site, producer, begin_ms = Site(brokers, tmp_path, 4), Producer({"bootstrap.servers": brokers}), int(time.time() - 600) * 1000
+    create(brokers, f"{site.name}-rates", partitions=4)
+    for number, shop in enumerate("abcd"):
+        for second in 0, 10:
+            producer.produce(f"{site.name}-rates", str(100 * number + second), shop, timestamp=begin_ms + 1000 * second)
+    sales = [("abcde"[second % 5], second) for second in range(20)]
+    for at, (shop, second) in enumerate([*sales, *[("z", 300)] * 4]):
+        producer.produce(site.input, json.dumps({"shop": shop, "n": second, "ms": begin_ms + 1000 * second}), partition=at % 4)
+    producer.flush()
+    rate = {shop: 100 * number for number, shop in enumerate("abcd")}
+    rated = "select n, value from e left join r for system_time as of {} on shop = key"
+    expected = {
+        rated.format("ms"): [[n, rate[shop] + n // 10 * 10 if shop in rate else None] for shop, n in sales],
+        rated.format("batch_time()"): [[n, rate[shop] + 10 if shop in rate else None] for shop, n in sales],
+        "select n, lag(n) over (partition by shop order by ms) from e": [[n, n - 5 if n >= 5 else None] for _, n in sales],
+        "select a.n, b.n from e a join e b on a.shop = b.shop and b.ms between a.ms + 1 and a.ms + 5000": [
+            [n, n + 5] for n in range(15)
+        ],
+        "select a, b from e match_recognize (partition by shop order by ms measures A.n as a, B.n as b pattern (A B) define A as n < 99)": [
+            [n, n + 5] for n in range(15) if n // 5 != 1
+        ],
+    }
+    app, sale = site.app(4), make_dataclass("Sale", [("shop", str), ("n", int), ("ms", int)])
+    e = app.source("e", site.source(), sale).event_time("time", lambda one: one.ms, out_of_orderness=30)
+    r = app.table("r", mp.KafkaSource(brokers, f"{site.name}-rates"), int).versioned(1)
+    for at, query in enumerate(expected):
+        site.write(app.sql(f"v{at}", query, tuple, e=e, r=r).stream().filter(lambda row: row[0] < 300), f"out{at}")
+    with app.start() as running:
+        for at, (query, rows) in enumerate(expected.items()):
+            assert sorted(site.results(running, len(rows), f"out{at}")) == rows, query
 
 
 def test_half_of_an_update_does_not_become_a_dead_letter_in_a_cluster(brokers, tmp_path):

@@ -36,7 +36,7 @@ class View[T]:
 
     def explain(self, show: Callable[[str], object] = print) -> View[T]:
         """Shows a line for each operator of the view that keeps state, when the application starts."""
-        self._node.arguments["explain"] = show
+        self._node.arguments["explain"] = lambda text: show(text) and None
         return self
 
     def table(self) -> Table[Any, T]:

@@ -13,7 +13,6 @@ use pyo3::types::PyDict;
 use super::input::Input;
 use super::output::Output;
 use crate::arguments::Arguments;
-use crate::gil::attach;
 use crate::graph::{Stream, Streams, parts};
 use crate::keys::KeyType;
 use crate::{events, files, keys};
@@ -98,9 +97,10 @@ fn view<'g>(
     if let Some(key) = node.optional::<Vec<String>>("key")? {
         planned = planned.key(key)?;
     }
-    if let Some(show) = node.optional::<Py<PyAny>>("explain")? {
+    if let Ok(show) = node.function("explain") {
+        let graph = graph.clone();
         planned = planned.explain(move |text| {
-            attach(|py| _ = show.call1(py, (text,)).map_err(|error| error.write_unraisable(py, None)))
+            show.of_values(["text"], [&text.into()]).err().into_iter().for_each(|error| graph.fail(error.to_string()));
         });
     }
     let view = if matches!(&*form, "stream" | "events") { planned.appending() } else { planned.changing() }?;
