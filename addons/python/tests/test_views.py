@@ -215,12 +215,12 @@ def test_a_view_in_a_cluster_has_the_rows_of_all_tasks(brokers, tmp_path):
 def test_queries_by_time_have_the_rows_of_four_tasks(brokers, tmp_path):
     site, producer, begin_ms = Site(brokers, tmp_path, 4), Producer({"bootstrap.servers": brokers}), int(time.time() - 600) * 1000
     create(brokers, f"{site.name}-rates", partitions=4)
-    for number, shop in enumerate("abcd"):
+    for number, code in enumerate("abcd"):
         for second in 0, 10:
-            producer.produce(f"{site.name}-rates", str(100 * number + second), shop, timestamp=begin_ms + 1000 * second)
+            producer.produce(f"{site.name}-rates", str(100 * number + second), code, timestamp=begin_ms + 1000 * second)
     sales = [("abcde"[second % 5], second) for second in range(20)]
-    for at, (shop, second) in enumerate([*sales, *[("z", 300)] * 4]):
-        producer.produce(site.input, json.dumps({"shop": shop, "n": second, "ms": begin_ms + 1000 * second}), partition=at % 4)
+    for at, (code, second) in enumerate([*sales, *[("z", 300)] * 4]):
+        producer.produce(site.input, json.dumps({"shop": code, "n": second, "ms": begin_ms + 1000 * second}), partition=at % 4)
     producer.flush()
     rate = {shop: 100 * number for number, shop in enumerate("abcd")}
     rated = "select n, value from e left join r for system_time as of {} on shop = key"

@@ -16,7 +16,9 @@ class Results:
         self._is_view = isinstance(of, View)
         stream = of._rows() if isinstance(of, View) else of.into_stream() if isinstance(of, EventStream) else of
         if not isinstance(stream, DStream):
-            raise TypeError(f"run_to_end returns the rows of a stream or of a view, but it got {of!r}. For a table, pass updates()")
+            raise TypeError(
+                f"run_to_end returns the rows of a stream or of a view, but it got {of!r}. For a table, pass updates()"
+            )
         stream.for_each_batch(self._add)
 
     def _add(self, records: list[Any], time_ms: int) -> None:

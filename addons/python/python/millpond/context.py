@@ -389,7 +389,9 @@ class StreamingContext:
             starting.add_done_callback(_abandon)
             raise
 
-    def _start(self, rig: _millpond.Rig | None, loop: asyncio.AbstractEventLoop | None = None, *, to_end: bool = False) -> Running:
+    def _start(
+        self, rig: _millpond.Rig | None, loop: asyncio.AbstractEventLoop | None = None, *, to_end: bool = False
+    ) -> Running:
         _process.prepare()
         nodes, place = self._plan.compile(), os.path.realpath(self._settings["directory"])
         if (earlier := _process.runs.get(place)) is not None:
