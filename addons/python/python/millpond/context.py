@@ -252,7 +252,7 @@ class StreamingContext:
         if key is not None:
             if key not in (fields := _sql_input.hints_of(row_type)):
                 raise TypeError(f"table `{name}` has the key {key!r}, but its rows have the fields {list(fields)}")
-            key_of = operator.itemgetter(key) if is_typeddict(row_type) else operator.attrgetter(key)
+            key_of: Any = operator.itemgetter(key) if is_typeddict(row_type) else operator.attrgetter(key)
             pairs = self.source(name, source, row_type).key_by(key_of)
             by_field: Table[Any, T] = Table(pairs, f"{name}.table")
             by_field._node.row_type = RowType(row_type, fields[key])
@@ -436,7 +436,7 @@ class StreamingContext:
         except KeyboardInterrupt:
             running.stop()
             raise
-        return results and results.rows()
+        return None if results is None else results.rows()
 
     def run(self, ready: Callable[[Running], object] | None = None) -> None:
         """Runs until Ctrl-C or SIGTERM, then commits what was received and returns. A second signal ends it at once, like a crash.
