@@ -19,7 +19,7 @@ impl StreamingContext {
     /// # use millpond::prelude::*;
     /// # fn f(builder: millpond::Builder) -> millpond::Result<()> {
     /// let context = builder.open(|graph| {
-    ///     graph.source("lines", FileSource::directory("in").text()).sink("out", FileSink::text("out"));
+    ///     graph.source("lines", FileSource::directory("in")).sink("out", FileSink::text("out"));
     ///     Ok(())
     /// })?;
     /// context.run_to_end()
