@@ -151,10 +151,8 @@ def test_split_errors_gets_long_lines_and_faults_of_whole_files(read, options, t
     assert malformed == 2
 
 
-def test_a_file_in_place_of_a_directory_is_refused_with_a_pattern_that_reads_it(read):
-    with pytest.raises(mp.ConfigurationError, match=r"pattern `.*in/a\.log\*`"):
-        read({"a.log": b"a\n"}, 1, path="in/a.log")
-    assert read({}, 1, path="in/a.log*") == (["a"], 0)
+def test_a_file_in_place_of_a_directory_is_read_alone(read):
+    assert read({"a.log": b"a\n", "a.log.1": b"b\n"}, 1, path="in/a.log") == (["a"], 0)
 
 
 def test_the_first_start_reads_existing_files_and_the_directories_of_partitions(read, tmp_path):

@@ -389,15 +389,13 @@ impl Clock for SetBack {
 }
 
 #[test]
-fn a_directory_that_is_not_there_or_no_directory_is_refused_at_start() {
+fn a_directory_that_is_not_there_is_refused_at_start() {
     let folder = Folder::new();
-    let file = folder.put("file", "", 500);
-    for path in [folder.path().join("absent"), file] {
-        let mut source = FileSource::directory(&path);
-        let error = source.start(crate::testing::start(None)).unwrap_err();
-        assert_eq!(error.kind(), ErrorKind::Configuration);
-        assert!(error.to_string().contains(&path.display().to_string()), "{error}");
-    }
+    let path = folder.path().join("absent");
+    let error = FileSource::directory(&path).start(crate::testing::start(None)).unwrap_err();
+    assert_eq!(error.kind(), ErrorKind::Configuration);
+    assert!(error.to_string().contains(&path.display().to_string()), "{error}");
+    FileSource::directory(folder.put("file", "", 500)).start(crate::testing::start(None)).unwrap();
     let refused = FileSource::glob("a/***").start(crate::testing::start(None));
     assert_eq!(refused.unwrap_err().kind(), ErrorKind::Configuration);
 }
