@@ -23,7 +23,11 @@ impl RunningContext {
     }
 
     pub(crate) fn committed(&self, time: BatchTime, timeout: Duration) -> Pending<BatchTime> {
-        if self.progress().committed >= time { Pending::ready(Ok(time)) } else { self.barrier(Some(time), timeout) }
+        if self.progress().committed < time {
+            return self.barrier(Some(time), timeout);
+        }
+        self.show_no_older_than(time);
+        Pending::ready(Ok(time))
     }
 
     pub(crate) fn processed(&self, timeout: Duration) -> Pending<BatchTime> {

@@ -112,7 +112,14 @@ impl RunningContext {
     }
 
     pub(crate) fn await_committed(&self, time: BatchTime, timeout: Duration) -> Result<()> {
-        self.await_progress(&format!("to commit batch {time}"), timeout, |shown| shown.progress.committed >= time)
+        self.await_progress(&format!("to commit batch {time}"), timeout, |shown| shown.progress.committed >= time)?;
+        self.show_no_older_than(time);
+        Ok(())
+    }
+
+    /// Served state follows a commit on another thread. Whoever has waited for a batch must not read the one before.
+    pub(crate) fn show_no_older_than(&self, committed: BatchTime) {
+        self.live.readable.iter().for_each(|state| state.show_no_older_than(committed));
     }
 
     pub(crate) fn await_checkpoint(&self, time: BatchTime, timeout: Duration) -> Result<()> {
