@@ -121,6 +121,7 @@ pub mod extend {
     pub use crate::operators::state::global::ReplicatedState;
     pub use crate::operators::state::map_with_state::InterpretedState;
     pub use crate::operators::state::map_with_state::Interpreter;
+    pub use crate::operators::state::map_with_state::StateEnd;
     pub use crate::operators::state::update::ChunkUpdates;
     pub use crate::operators::state::updates::InterruptibleValues;
     pub use crate::operators::tables::StreamOrigin;

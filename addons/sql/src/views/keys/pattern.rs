@@ -67,8 +67,8 @@ pub(in crate::views) struct Pattern {
     is_forgetful: bool,
 }
 
-/// The last millisecond of the year 9999. A run to the end of the input passes it.
-const END_OF_INPUT_MS: u64 = 253_402_300_799_999;
+/// The time at which the input has ended, and every search with it.
+pub(in crate::views) const END_OF_INPUT_MS: u64 = u64::MAX;
 
 /// The variables of consecutive rows, each with its number of rows.
 type Labels = Vec<(Variable, usize)>;
@@ -94,6 +94,11 @@ pub(in crate::views) struct Progress {
 impl Progress {
     pub(in crate::views) fn is_empty(&self) -> bool {
         self.rows.is_empty()
+    }
+
+    /// Returns whether a match waits for a preferred attempt.
+    pub(in crate::views) fn has_match(&self) -> bool {
+        self.searches.iter().any(|search| search.best.is_some())
     }
 }
 
@@ -156,14 +161,9 @@ impl Pattern {
         Pattern { automaton, next, conditions, measured, skip, within_ms, depth, is_forgetful }
     }
 
-    /// Returns when the earliest search runs out of time, and when all have if a match waits for one. The end of the input needs the
-    /// second, because it does not follow a chain of timers.
-    pub(in crate::views) fn due_ms(&self, Progress { searches, .. }: &Progress) -> [Option<u64>; 2] {
-        let end_ms = |search: &Search| self.within_ms.map(|within_ms| search.start_ms.saturating_add(within_ms));
-        let waits = searches.iter().any(|search| search.best.is_some());
-        let first_ms = searches.front().and_then(end_ms);
-        let last_ms = searches.back().filter(|_| waits).map(|search| end_ms(search).unwrap_or(END_OF_INPUT_MS));
-        [first_ms, last_ms.filter(|_| last_ms != first_ms)]
+    /// Returns when the earliest search runs out of time.
+    pub(in crate::views) fn due_ms(&self, progress: &Progress) -> Option<u64> {
+        Some(progress.searches.front()?.start_ms.saturating_add(self.within_ms?))
     }
 
     /// Ends the searches whose time is over, takes the rows of this time, and returns the matches that are decided.
@@ -176,7 +176,7 @@ impl Pattern {
     ) -> Result<Vec<Row>> {
         let mut matches = Vec::new();
         let is_over = |search: &&mut Search| {
-            self.within_ms.map_or(now_ms >= END_OF_INPUT_MS, |within| now_ms - search.start_ms >= within)
+            self.within_ms.map_or(now_ms == END_OF_INPUT_MS, |within| now_ms - search.start_ms >= within)
         };
         progress.searches.iter_mut().take_while(is_over).for_each(|search| search.attempts.clear());
         self.decide(key, progress, &mut matches)?;

@@ -2,7 +2,7 @@
 
 use datafusion::error::Result;
 use millpond::event::EventStream;
-use millpond::extend::{EventPartners, EventScreened};
+use millpond::extend::{EventPartners, EventScreened, StateEnd};
 use millpond::{State, milliseconds};
 
 use super::stateful::{Stage, or_fail};
@@ -19,6 +19,9 @@ use crate::views::plan::over::Over;
 use crate::views::plan::patterns::{Condition, Pattern, Term};
 use crate::views::plan::translate::Order;
 use crate::views::row::{self, Cells, NULL, Row};
+
+/// Without `within`, a waiting match has a timer this often, because only a timer tells it that the input has ended.
+const LOOK_MS: u64 = 86_400_000;
 
 /// The rows of one key and one millisecond.
 type Peers<'g> = EventStream<'g, (Row, Vec<Row>)>;
@@ -160,23 +163,21 @@ impl<'g> Lowering<'_, 'g> {
         let rows = peers.map_with_state(&name, move |time_ms, key, rows, state: &mut State<'_, Progress>| {
             let mut progress = state.get_mut().map(std::mem::take).unwrap_or_default();
             let (before_ms, rows) = (operator.due_ms(&progress), over::sorted(&order, &rows.unwrap_or_default()));
-            let matches = or_fail(operator.advance(key, &mut progress, time_ms, rows));
-            let due_ms = operator.due_ms(&progress);
+            let now_ms = if state.is_past_input() { pattern::END_OF_INPUT_MS } else { time_ms };
+            let matches = or_fail(operator.advance(key, &mut progress, now_ms, rows));
+            let (due_ms, has_match) = (operator.due_ms(&progress), progress.has_match());
             if progress.is_empty() {
                 state.remove()
             } else {
                 state.update(progress)
             }
-            before_ms
-                .into_iter()
-                .filter(|at_ms| !due_ms.contains(at_ms))
-                .flatten()
-                .for_each(|at_ms| state.cancel_timer(at_ms));
-            due_ms
-                .into_iter()
-                .filter(|at_ms| !before_ms.contains(at_ms))
-                .flatten()
-                .for_each(|at_ms| state.set_timer(at_ms));
+            if due_ms != before_ms {
+                before_ms.into_iter().for_each(|at_ms| state.cancel_timer(at_ms));
+                due_ms.into_iter().for_each(|at_ms| state.set_timer(at_ms));
+            }
+            if has_match && due_ms.is_none() {
+                state.set_timer((time_ms + 1).next_multiple_of(LOOK_MS));
+            }
             Some(matches).filter(|matches| !matches.is_empty())
         });
         let rows = rows.hidden().flat_map(|rows| rows).screened(&name, |row| row);

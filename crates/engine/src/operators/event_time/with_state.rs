@@ -218,11 +218,13 @@ where
             }
             let (is_record, mut state) = (record.is_some(), State::lent(of_key.state.take()));
             state.timer_ms = (!is_record).then_some(at_ms);
+            let ended_ms =
+                call.ended_ms.filter(|_| !is_record && calls.records.is_empty() && of_key.records.is_empty());
+            state.is_past_input = ended_ms.is_some();
             let made = for_key(&key, || (self.f)(at_ms, &key, record, &mut state));
             let State { change, mut timer_changes, .. } = state;
             // At the end of the input, a timer that keeps setting the next one would never stop.
-            let is_last = !is_record && calls.records.is_empty() && of_key.records.is_empty();
-            if let Some(ended_ms) = call.ended_ms.filter(|_| is_last) {
+            if let Some(ended_ms) = ended_ms {
                 timer_changes
                     .retain(|change| !matches!(change, TimerChange::Set(next_ms) if at_ms.max(*next_ms) > ended_ms));
             }

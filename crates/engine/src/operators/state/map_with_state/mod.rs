@@ -17,8 +17,8 @@ pub(crate) use deadlines::{TimedInput, clock_name};
 pub(crate) use function::Function;
 pub use function::Interpreter;
 pub(crate) use output::Output;
-pub use state::State;
 pub(crate) use state::{Change, TimerChange};
+pub use state::{State, StateEnd};
 pub(crate) use timers::{FOREVER_MS, check_timers};
 
 use std::marker::PhantomData;

@@ -13,6 +13,7 @@ pub struct State<'a, S> {
     /// The timer that this call is for.
     pub(crate) timer_ms: Option<u64>,
     pub(crate) timer_changes: Vec<TimerChange>,
+    pub(crate) is_past_input: bool,
 }
 
 /// A call of `set_timer` or `cancel_timer`.
@@ -33,10 +34,26 @@ pub(crate) enum Change<S> {
     Refused(&'static str),
 }
 
+/// Methods of `State` for extensions.
+#[easy_ext::ext(StateEnd)]
+impl<S> State<'_, S> {
+    /// Returns whether this call is for a timer over event time after the last record of its key, in a run to the end.
+    pub fn is_past_input(&self) -> bool {
+        self.is_past_input
+    }
+}
+
 impl<'a, S> State<'a, S> {
     pub(crate) fn lent(state: Option<S>) -> Self {
         let change = state.map_or(Change::None, Change::Lent);
-        State { stored: None, change, is_timing_out: false, timer_ms: None, timer_changes: Vec::new() }
+        State {
+            stored: None,
+            change,
+            is_timing_out: false,
+            timer_ms: None,
+            timer_changes: Vec::new(),
+            is_past_input: false,
+        }
     }
 
     pub(super) fn timing_out(stored: &'a S) -> Self {
