@@ -61,11 +61,14 @@ impl Operator for Collected {
     type Entry = Totals;
 
     fn apply(&self, key: &Row, changes: Vec<Change>, store: &mut impl Store<Totals>) -> Result<Vec<Change>> {
-        let split = |(row, _): &Change| row::cells(row).take(self.groups.calls.len()).map(<[u8]>::len).sum::<usize>();
-        let mut rows = Vec::from_iter(changes.iter().map(|change| &change.0[split(change)..]));
+        let (mut arguments, mut rows) = (Vec::new(), Vec::new());
+        for (row, _) in &changes {
+            let (own, rest) = row.split_at(row::cells(row).take(self.groups.calls.len()).map(<[u8]>::len).sum());
+            arguments.push((Row::of(&[own]), 1));
+            rows.push(rest);
+        }
         rows.sort_unstable();
         let rows = arrays::to_batch(&self.schema, rows.into_iter())?;
-        let arguments = Vec::from_iter(changes.iter().map(|change| (Row::of(&[&change.0[..split(change)]]), 1)));
         let mut totals = self.groups.zero();
         self.groups.change(&mut totals, &arguments, store)?;
         let mut result = self.groups.result(key, &totals)?;

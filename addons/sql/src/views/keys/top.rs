@@ -41,6 +41,14 @@ pub(super) fn place(order: &[Direction], row: &Row) -> (Row, usize) {
     (place, start)
 }
 
+/// Returns a row of a top, with its number if the query needs that.
+pub(in crate::views) fn result(key: &[u8], row: &[u8], number: Option<i64>) -> Row {
+    match number {
+        Some(number) => row::with_integer(number, |last| Row::of(&[key, row, last])),
+        None => Row::of(&[key, row]),
+    }
+}
+
 impl Top {
     fn first(&self, store: &mut impl Store<Entry>) -> Vec<(Row, Entry)> {
         store.starting_with(&[]).take(self.limit).collect()
@@ -60,9 +68,7 @@ impl Top {
         after: impl Iterator<Item = (&'p Row, Entry)>,
     ) -> Vec<Change> {
         let changes = self.ranked(before).map(|row| (row, -1)).chain(self.ranked(after).map(|row| (row, 1)));
-        let result = |((number, row), weight): ((i64, &[u8]), i64)| {
-            (row::with_integer(number, |last| Row::of(&[key, row, if self.is_numbered { last } else { &[] }])), weight)
-        };
+        let result = |((number, row), weight)| (result(key, row, self.is_numbered.then_some(number)), weight);
         row::net(changes.collect()).into_iter().map(result).collect()
     }
 

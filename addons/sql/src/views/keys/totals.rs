@@ -47,7 +47,13 @@ struct Total {
     values: i64,
     /// An exact sum or an extreme.
     cell: Cell,
-    float: <f64 as Summand>::Total,
+    float: FloatSum,
+}
+
+type FloatSum = <f64 as Summand>::Total;
+
+fn add_floats(sum: &mut FloatSum, other: &FloatSum) {
+    other.iter().for_each(|(place, amount)| *sum.entry(*place).or_default() += amount);
 }
 
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
@@ -105,7 +111,7 @@ impl Totals {
         let off = f64::of_total(&distance)?;
         let rest = f64::of_total(&f64::add_to(distance, off, -1))?;
         let mut squares = high.float.clone();
-        low.float.iter().for_each(|(place, amount)| *squares.entry(*place).or_default() += amount);
+        add_floats(&mut squares, &low.float);
         for (factor, times) in [(mean, -count), (off, -2), (rest, -2)] {
             squares = product(mean, factor).into_iter().fold(squares, |sum, part| f64::add_to(sum, part, times));
         }
@@ -194,7 +200,7 @@ impl Groups {
         totals.rows += others.rows;
         for ((call, total), Total { values, cell, float }) in self.calls.iter().zip(&mut totals.calls).zip(others.calls)
         {
-            float.into_iter().for_each(|(place, amount)| *total.float.entry(place).or_default() += amount);
+            add_floats(&mut total.float, &float);
             match cell {
                 Cell::Empty => total.values += values,
                 cell => cell.with_bytes(|cell| total.add(call, Term { cell, values, times: 1 }))?,

@@ -11,7 +11,7 @@ use super::{Facts, Flow, Lowering};
 use crate::views::keys::join::{self, Kind};
 use crate::views::keys::over::{self, Past};
 use crate::views::keys::pattern::{self, Progress};
-use crate::views::keys::top::Direction;
+use crate::views::keys::top::{self, Direction};
 use crate::views::plan::Node;
 use crate::views::plan::columns::{Id, Ids};
 use crate::views::plan::intervals::Interval;
@@ -113,9 +113,7 @@ impl<'g> Lowering<'_, 'g> {
         let is_numbered = !number.is_empty();
         let rows = peers.map_with_state(&name, move |_, key, rows, count: &mut State<'_, i64>| {
             let before = Some(*count.get().unwrap_or(&0)).filter(|before| *before < limit as i64)?;
-            let result = |(number, row): (i64, Row)| {
-                row::with_integer(number, |last| Row::of(&[key, &row, if is_numbered { last } else { &[] }]))
-            };
+            let result = |(number, row): (i64, Row)| top::result(key, &row, is_numbered.then_some(number));
             let first = Vec::from_iter((before + 1..=limit as i64).zip(over::sorted(&order, &rows?)).map(result));
             count.update(before + first.len() as i64);
             Some(first)

@@ -22,6 +22,14 @@ fn function_of(name: &str) -> Option<Function> {
     })
 }
 
+/// Returns the argument of an aggregate, which is null in the rows that its filter leaves out.
+pub(super) fn filtered(argument: Expr, filter: Option<&Expr>) -> Result<Expr> {
+    match filter {
+        Some(filter) => when(filter.clone(), argument).end(),
+        None => Ok(argument),
+    }
+}
+
 /// Returns the end of the session that these keys name by its partition and its start. With it, a group is known to be complete.
 fn end_of_session(node: &Node, keys: &Ids) -> Option<Id> {
     match &node.step {
@@ -110,8 +118,7 @@ impl Translator<'_> {
                 "this `{name}`. It has count, sum, avg, min, max, bool_and and bool_or of one value"
             ));
         };
-        let argument = filter.map_or(Ok(argument.clone()), |filter| when(filter.clone(), argument.clone()).end())?;
-        let argument = self.value(&argument, node, scope)?;
+        let argument = self.value(&filtered(argument.clone(), filter)?, node, scope)?;
         let (of, is_count) = (self.columns.field(argument).data_type(), function == Function::Count);
         let Ok(more_places) = u32::try_from(if is_count { 0 } else { places(result.data_type()) - places(of) }) else {
             return unsupported(format!("`{name}` of {of}"));

@@ -4,12 +4,11 @@ use datafusion::arrow::datatypes::{DataType, Field};
 use datafusion::common::ScalarValue;
 use datafusion::error::Result;
 use datafusion::logical_expr::expr::{NullTreatment, WindowFunction};
-use datafusion::logical_expr::{
-    self as logical, Expr, WindowFrame, WindowFrameBound, WindowFrameUnits, cast, lit, when,
-};
+use datafusion::logical_expr::{self as logical, Expr, WindowFrame, WindowFrameBound, WindowFrameUnits, cast, lit};
 
 use super::columns::{Id, Ids};
 use super::conditions::whole_number;
+use super::groups::filtered;
 use super::translate::{Order, Scope, Translator};
 use super::{Node, Step, unsupported};
 use crate::engine::types;
@@ -91,8 +90,7 @@ impl Translator<'_> {
         if let (name @ ("stddev" | "stddev_pop" | "var" | "var_pop"), [value], false) =
             (fun.name(), arguments, params.distinct)
         {
-            let value = cast(value.clone(), DataType::Float64);
-            let value = filter.map_or(Ok(value.clone()), |filter| when(filter.clone(), value).end())?;
+            let value = filtered(cast(value.clone(), DataType::Float64), filter)?;
             let spread = Spread { is_sample: !name.ends_with("pop"), is_root: name.starts_with("stddev") };
             return Ok((Figure::Spread(spread, frame), vec![self.value(&value, node, scope)?]));
         }
