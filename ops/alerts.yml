@@ -1,4 +1,4 @@
-# Prometheus alerts for Millpond. Load them with `rule_files` in prometheus.yml. docs/metrics.md explains the metrics; a test
+# Prometheus alerts for Millpond. Load them with `rule_files` in prometheus.yml. docs/reference/metrics.md explains the metrics; a test
 # starts a Prometheus with these rules and lets each of them fire.
 groups:
   - name: millpond
@@ -69,7 +69,7 @@ groups:
         labels: { severity: ticket }
         annotations:
           summary: "The newest checkpoint of {{ $labels.application }} is {{ $value | humanizeDuration }} behind its results"
-          description: "A crash would compute all batches since then again. Is the disk slow?"
+          description: "A restart would have to apply all results since then from the log. Is the disk slow?"
       - alert: MillpondKeepsFailing
         expr: increase(millpond_recoveries_total[15m]) > 2 or changes(millpond_start_time_seconds[30m]) > 3
         labels: { severity: ticket }
@@ -128,4 +128,4 @@ groups:
         labels: { severity: ticket }
         annotations:
           summary: "{{ $labels.application }} has uploaded no checkpoint for {{ $value | humanizeDuration }}"
-          description: "Another machine would compute all batches since then again. The log has the error of the store."
+          description: "Another machine would have to apply all results since then. The log has the error of the store."

@@ -1,4 +1,4 @@
-# Four processes that share an application (docs/cluster.md). They need no volume: Kafka has their plans, and an object store their state.
+# Four processes that share an application (docs/run/clusters.md). They need no volume: Kafka has their plans, and an object store their state.
 apiVersion: apps/v1
 kind: Deployment
 metadata:

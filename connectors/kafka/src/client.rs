@@ -5,7 +5,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
 use std::time::{Duration, Instant};
 
-use millpond_connector::source::server_waits::for_server;
+use millpond_connector::source::server_waits::{for_server, tries_again};
 use millpond_connector::{Error, ErrorKind, Result};
 use rdkafka::client::{Client, ClientContext};
 use rdkafka::config::RDKafkaLogLevel;
@@ -337,8 +337,9 @@ pub(crate) fn wait_for_cluster(
                 format!("{}: stopped while waiting for a broker", reports.of()),
             ));
         }
+        let reason = reports.reason().map_or(String::new(), |reason| format!(" ({reason})"));
+        tries_again(&Error::new(ErrorKind::Retry, format!("no Kafka broker of {brokers} answers{reason}")));
         if Instant::now() >= deadline {
-            let reason = reports.reason().map_or(String::new(), |reason| format!(" ({reason})"));
             let what = format!("{}: no Kafka broker of {brokers} answered within {limit:?}{reason}", reports.of());
             return Err(Error::new(ErrorKind::Retry, what).with_source(error));
         }

@@ -112,7 +112,7 @@ impl KafkaConnection {
         self
     }
 
-    /// Number of replicas of the topics that Millpond creates. Default: as many as the output has, or the brokers' default if it has one.
+    /// Number of replicas of the topics that Millpond creates. Default: one for each broker up to three, or as many as the output has if that is more.
     pub fn own_topic_replicas(mut self, count: u16) -> Self {
         self.settings.own_topics.replicas = Some(count);
         self

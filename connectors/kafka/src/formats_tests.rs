@@ -1,4 +1,4 @@
-//! Checks that docs/formats.md shows the bytes that the code writes; see the file of the same name in
+//! Checks that crates/engine/FORMAT.md shows the bytes that the code writes; see the file of the same name in
 //! `millpond-engine`.
 
 #[path = "../../../tests/formats_page.rs"]

@@ -1,4 +1,4 @@
-//! Binary format of partition positions (docs/formats.md, "Positions of a Kafka source").
+//! Binary format of partition positions (crates/engine/FORMAT.md, "Positions of a Kafka source").
 //!
 //! An offset alone does not identify a record. A topic that is deleted and recreated reuses its offsets (H5), and so
 //! does another cluster behind the same host names (H4). A position therefore includes both ids.

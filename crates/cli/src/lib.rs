@@ -64,7 +64,8 @@ enum Command {
     #[command(
         long_about = "Copy the newest checkpoint of an application's directory, to start another application from it.\n\nVerifies \
                       every checksum. Changes nothing in the directory; the application may be running. The copy does not contain \
-                      what was committed after the checkpoint. To include everything, stop the application gracefully first."
+                      what was committed after the checkpoint. To include everything, stop the application gracefully first. \
+                      Waits for up to an hour until sinks for objects and tables have uploaded the output before the checkpoint."
     )]
     Savepoint {
         /// The directory that the program passes to .directory(path)

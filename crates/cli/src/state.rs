@@ -82,7 +82,7 @@ fn list(state: &SavedState) -> String {
             size(operator.bytes),
             operator.key_type.as_deref().unwrap_or("unknown keys"),
             operator.value_type,
-            operator.kind,
+            operator.kind.replace("update_touched_by_key", "update_active_by_key"),
             if operator.hidden { ", hidden" } else { "" },
         );
     }

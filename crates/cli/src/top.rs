@@ -9,7 +9,7 @@ use std::time::Duration;
 use clap::Args;
 use millpond::{Error, ErrorKind, Result};
 use millpond_connector::printable;
-use millpond_console::{PassedOverFiles, Role, Status, Summary};
+use millpond_console::{Stage, Status, Summary};
 use serde::Deserialize;
 
 use crate::human::{count, counted, duration, size};
@@ -39,8 +39,6 @@ struct Shown {
     #[serde(flatten)]
     status: Status,
     summary: Summary,
-    #[serde(default)]
-    passed_over: Vec<PassedOverFiles>,
 }
 
 pub(crate) fn run(options: Options) -> Result<ExitCode> {
@@ -107,15 +105,16 @@ fn ms(ms: u64) -> String {
 }
 
 fn screen(shown: &Shown) -> String {
-    let Shown { status, summary, passed_over } = shown;
+    let Shown { status, summary } = shown;
     let crash = &summary.crash;
     let mut text = format!(
-        "{}\n{}\n\n{} records/s, results {} old, 99 % of batches within {}{}\n\
+        "{}\n{}\n{}\n{} records/s, {}, 99 % of batches within {}{}\n\
          a crash would cost {} again, about {}\n\n",
         status.application,
         printable::line(&summary.verdict.sentence),
+        printable::line(&summary.verdict.advice),
         count(summary.records_per_second.round() as u64),
-        ms(summary.result_age_ms),
+        summary.result_age_ms.map_or("no results yet".into(), |age_ms| format!("results {} old", ms(age_ms))),
         ms(summary.delays.p99_ms),
         // Not every source knows.
         summary
@@ -124,14 +123,20 @@ fn screen(shown: &Shown) -> String {
         counted(crash.batches, "batch", "batches"),
         ms(crash.takes_ms),
     );
-    let widest = status.stages.iter().map(|stage| stage.kind.len()).max().unwrap_or(0).max(4);
-    text += &format!("  {:<28} {:<widest$} {:>12} {:>10} {:>8}\n", "part", "kind", "records/s", "per batch", "share");
+    let width =
+        |of: fn(&Stage) -> &str| status.stages.iter().map(|stage| of(stage).chars().count()).fold(4, usize::max);
+    let (names, kinds) = (width(|stage| &stage.name), width(|stage| &stage.kind));
+    let row = |[name, kind, received, passed, rate, busy, share]: [&str; 7]| {
+        format!("  {name:<names$} {kind:<kinds$} {received:>12} {passed:>12} {rate:>10} {busy:>10} {share:>6}\n")
+    };
+    text += &row(["step", "kind", "in", "out", "records/s", "per batch", "share"]);
     for (stage, figures) in status.stages.iter().zip(&summary.stages) {
-        let rate = count(figures.records_per_second.round() as u64);
-        let busy = if stage.role == Role::Source { String::new() } else { ms(figures.busy_ms.round() as u64) };
+        let [received, passed] =
+            [stage.records_in, stage.records_out].map(|total| total.map(count).unwrap_or_default());
+        let (rate, busy) = (count(figures.records_per_second.round() as u64), ms(figures.busy_ms.round() as u64));
         // Without the sign of a negative zero.
         let share = format!("{:.0} %", figures.share * 100.0 + 0.0);
-        text += &format!("  {:<28} {:<widest$} {rate:>12} {busy:>10} {share:>8}\n", stage.name, stage.kind);
+        text += &row([&stage.name, &stage.kind, &received, &passed, &rate, &busy, &share]);
     }
     if !status.state.is_empty() {
         text += &format!("\n  {:<28} {:>12} {:>12}\n", "state", "keys", "on disk");
@@ -140,7 +145,7 @@ fn screen(shown: &Shown) -> String {
             text += &format!("  {:<28} {:>12} {disk:>12}\n", state.operator, count(state.keys));
         }
     }
-    for files in passed_over {
+    for files in &status.passed_over {
         let (unread, incidents) =
             (counted(files.count, "file is", "files are"), counted(files.incidents, "incident", "incidents"));
         text += &format!("\n  {}: {unread} not read; {incidents} since the start\n", files.source);

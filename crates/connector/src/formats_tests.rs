@@ -1,4 +1,4 @@
-//! Checks the example bytes in docs/formats.md against the code. If a layout change makes this fail, add a new format
+//! Checks the example bytes in crates/engine/FORMAT.md against the code. If a layout change makes this fail, add a new format
 //! version, keep code that reads the old one, and add an example to the page.
 
 use crate::formats_page as page;

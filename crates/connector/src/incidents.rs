@@ -1,4 +1,4 @@
-//! Counts incidents: records that an operator drops by definition, and troubles that no program can prevent (docs/metrics.md).
+//! Counts incidents: records that an operator drops by definition, and troubles that no program can prevent (docs/run/watch.md).
 //!
 //! They never change a result. A task holds its counts back until it has succeeded, so that attempts and replays count once.
 

@@ -1,11 +1,13 @@
 //! Who may read the console. Every request passes these rules first, also those for mounted pages.
 
 use std::fmt;
+use std::hash::{BuildHasher, BuildHasherDefault, DefaultHasher};
 use std::net::{IpAddr, SocketAddr};
 
 use crate::http::{Request, Response};
 
-/// Name of the cookie that keeps the token, so that it does not stay in the address bar.
+/// Begins the name of the cookie that keeps the token, so that it does not stay in the address bar. All ports of a host share their
+/// cookies, so each token has a name of its own.
 const COOKIE: &str = "millpond_token";
 
 /// The rules of access: under which names the console answers, and with which token.
@@ -15,7 +17,7 @@ const COOKIE: &str = "millpond_token";
 /// - A web page of a stranger can give its own domain name the address of this machine, and then read whatever answers
 ///   there (DNS rebinding). Its requests still carry the stranger's name. Therefore the `Host` header must be an IP
 ///   address, `localhost`, or a name that you have added.
-/// - Pages of other origins must not send anything but `GET`.
+/// - Pages of other origins must not send anything but `GET` and `HEAD`.
 /// - If a token is set, every request needs it.
 ///
 /// ```
@@ -77,18 +79,24 @@ impl Access {
             return Err(Response::text(421, text));
         }
         let foreign = |origin: &str| origin.split_once("://").is_none_or(|(_, name)| name != host);
-        if request.method != "GET" && request.header("origin").is_some_and(foreign) {
+        // A proxy may have replaced the host.
+        let is_own = request.header("sec-fetch-site") == Some("same-origin");
+        if !request.only_reads() && !is_own && request.header("origin").is_some_and(foreign) {
             return Err(Response::text(403, "a page of another origin may only read"));
         }
         let Some(token) = &self.token else { return Ok(()) };
         if parameter(request.query(), "token").is_some_and(|given| is_token(given, token)) {
-            let cookie = format!("{COOKIE}={}; Path=/; HttpOnly; SameSite=Strict", percent_encoded(token));
-            let redirect = Response::text(303, "").with_header("Location", request.path());
+            let name = BuildHasherDefault::<DefaultHasher>::default().hash_one(token) as u32;
+            // With `Strict`, a browser that has followed a link on another site would not send it.
+            let cookie = format!("{COOKIE}_{name:08x}={}; Path=/; HttpOnly; SameSite=Lax", percent_encoded(token));
+            // Relative, because a proxy may serve the console below a prefix.
+            let page = request.path().rsplit('/').next().unwrap_or_default();
+            let redirect = Response::text(303, "").with_header("Location", format!("./{page}"));
             return Err(redirect.with_header("Set-Cookie", cookie));
         }
         let bearer = request.header("authorization").and_then(|value| value.split_once(' '));
         let bearer = bearer.filter(|(scheme, _)| scheme.eq_ignore_ascii_case("bearer")).map(|(_, given)| given.trim());
-        match bearer.or_else(|| cookie(request)).is_some_and(|given| is_token(given, token)) {
+        match bearer.into_iter().chain(cookies(request)).any(|given| is_token(given, token)) {
             true => Ok(()),
             false => Err(Response::text(401, "a token is needed: open the address with ?token=... at its end")
                 .with_header("WWW-Authenticate", "Bearer")),
@@ -116,9 +124,9 @@ fn parameter<'a>(query: &'a str, name: &str) -> Option<&'a str> {
     query.split('&').find_map(|pair| pair.strip_prefix(name)?.strip_prefix('='))
 }
 
-fn cookie(request: &Request) -> Option<&str> {
-    let cookies = request.header("cookie")?.split(';');
-    cookies.into_iter().find_map(|cookie| cookie.trim().strip_prefix(COOKIE)?.strip_prefix('='))
+fn cookies(request: &Request) -> impl Iterator<Item = &str> {
+    let cookies = request.header("cookie").unwrap_or_default().split(';');
+    cookies.filter_map(|cookie| Some(cookie.trim().strip_prefix(COOKIE)?.split_once('=')?.1))
 }
 
 /// Accepts the token as it is, as a browser encodes it, and as a form does.
@@ -197,9 +205,9 @@ mod tests {
 
         let asked = Request::get("/?token=secret").with_header("Host", "localhost");
         let redirect = access.check(&asked).unwrap_err();
-        assert_eq!((redirect.status, redirect.header("location")), (303, Some("/")));
+        assert_eq!((redirect.status, redirect.header("location")), (303, Some("./")));
         let cookie = redirect.header("set-cookie").unwrap();
-        assert!(cookie.ends_with("; HttpOnly; SameSite=Strict"), "{cookie}");
+        assert!(cookie.ends_with("; HttpOnly; SameSite=Lax"), "{cookie}");
         let kept = cookie.split(';').next().unwrap();
         assert_eq!(status(&access, get("localhost").with_header("Cookie", format!("a=b; {kept}"))), 200);
     }

@@ -1,6 +1,5 @@
 //! [`Console`]: turns requests into answers, without any I/O.
 
-use std::collections::BTreeMap;
 use std::fmt;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::path::Path;
@@ -9,42 +8,17 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use serde::Serialize;
 
 use crate::access::Access;
+use crate::cluster::ClusterMember;
 use crate::http::{Request, Response};
 use crate::page;
-use crate::status::{NotableKey, PassedOverFiles, Phase, ShownIncident, Status};
+use crate::status::{Phase, Status};
 use crate::summary::Summary;
-use crate::verdict::Verdict;
-use crate::words::duration;
+use crate::verdict::{Verdict, hangs};
 
 /// An application that a console shows.
 pub trait Application: Send + Sync + 'static {
     /// Returns the current state. Called twice per second while a page is open.
     fn status(&self) -> Status;
-
-    /// Returns the sources that pass over files. Called with [`status`](Application::status). Default: none.
-    fn passed_over(&self) -> Vec<PassedOverFiles> {
-        Vec::new()
-    }
-
-    /// Returns the largest and the busiest keys. Called with [`status`](Application::status). Default: none.
-    fn notable_keys(&self) -> Vec<NotableKey> {
-        Vec::new()
-    }
-
-    /// Returns the incidents since the start. Called with [`status`](Application::status). Default: none.
-    fn incidents(&self) -> Vec<ShownIncident> {
-        Vec::new()
-    }
-
-    /// Returns what has given no sign of life for so long that only a restart helps. It fails `/livez`. Default: `None`.
-    fn hang(&self) -> Option<String> {
-        None
-    }
-
-    /// Returns by how many ms batch time is ahead of the real time, if that is worth a warning. Default: `None`.
-    fn lead_ms(&self) -> Option<u64> {
-        None
-    }
 
     /// Returns all metrics in the Prometheus text format.
     fn metrics(&self) -> String;
@@ -54,9 +28,6 @@ pub trait Application: Send + Sync + 'static {
         None
     }
 }
-
-/// How long an application may do nothing, without saying what it waits for, until it counts as hung.
-const HUNG_MS: u64 = 60_000;
 
 /// The console of one application.
 ///
@@ -115,37 +86,6 @@ enum Subject {
     Cluster(Arc<dyn ClusterMember>),
 }
 
-/// A process that shares an application with others.
-pub trait ClusterMember: Send + Sync + 'static {
-    /// Describes the whole application.
-    fn overview(&self) -> Overview;
-
-    /// Returns the consoles of the tasks that this process runs.
-    fn tasks(&self) -> BTreeMap<u32, Console>;
-
-    /// Returns the metrics of these tasks and of the cluster, in the Prometheus text format.
-    fn metrics(&self) -> String;
-
-    /// Returns whether the process has begun to stop.
-    fn is_leaving(&self) -> bool;
-
-    /// Returns what the start of the process still lacks.
-    fn why_not_ready(&self) -> Option<String> {
-        None
-    }
-}
-
-/// What the page of a cluster shows.
-#[derive(Clone, Debug, Serialize)]
-pub struct Overview {
-    /// The application's id.
-    pub application: String,
-    /// How the application is.
-    pub verdict: Verdict,
-    /// The title and the rows of each table. The first row has the headings.
-    pub tables: Vec<(&'static str, Vec<Vec<String>>)>,
-}
-
 type Handler = dyn Fn(&Request) -> Response + Send + Sync;
 type Mounted = Vec<(String, Arc<Handler>)>;
 
@@ -162,9 +102,6 @@ struct Shown {
     #[serde(flatten)]
     status: Status,
     summary: Summary,
-    passed_over: Vec<PassedOverFiles>,
-    notable_keys: Vec<NotableKey>,
-    incidents: Vec<ShownIncident>,
 }
 
 impl Console {
@@ -206,11 +143,19 @@ impl Console {
         self.links += &format!("<a href=\"./{}\">{}</a>", escaped(path.trim_start_matches('/')), escaped(title));
     }
 
-    /// Answers a request.
+    /// Returns the headline of its page.
+    pub fn verdict(&self) -> Verdict {
+        match &self.subject {
+            Subject::Application(application) => Summary::of(&application.status()).verdict,
+            Subject::Cluster(member) => member.overview().verdict,
+        }
+    }
+
+    /// Answers a request. To `HEAD`, the answer is that to `GET`, and the server leaves out its body.
     pub fn respond(&self, request: &Request) -> Response {
         let refused = self.access.check(request).err();
         if let "/livez" | "/readyz" = request.path()
-            && request.method == "GET"
+            && request.only_reads()
         {
             return match self.probe(request.path() == "/livez") {
                 Ok(()) => Response::text(200, "ok"),
@@ -225,8 +170,8 @@ impl Console {
             let answer = catch_unwind(AssertUnwindSafe(|| handler(request)));
             return answer.unwrap_or_else(|_| Response::text(500, "this page has failed"));
         }
-        if request.method != "GET" {
-            return Response::text(405, "the console only reads").with_header("Allow", "GET");
+        if !request.only_reads() {
+            return Response::text(405, "the console only reads").with_header("Allow", "GET, HEAD");
         }
         self.page(request.path())
     }
@@ -234,7 +179,7 @@ impl Console {
     fn probe(&self, is_liveness: bool) -> Result<(), String> {
         match &self.subject {
             Subject::Application(application) if is_liveness => {
-                application.hang().map_or_else(|| live(&application.status()), Err)
+                hangs(&application.status()).map_or(Ok(()), |verdict| Err(verdict.sentence))
             }
             Subject::Application(application) => ready(&application.status()),
             Subject::Cluster(member) if is_liveness => member.tasks().values().try_for_each(|task| task.probe(true)),
@@ -248,11 +193,13 @@ impl Console {
         let missing = || Response::text(404, format!("there is no page `{path}`"));
         match (&self.subject, path) {
             // Without a server that keeps the connection, the browser asks again after `retry`.
-            (_, "/events") => Response::new(200, "text/event-stream", format!("retry: 500\n\n{}", self.event())),
+            (_, "/events") => Response::new(200, "text/event-stream", format!("retry: 500\n\n{}", self.event().0))
+                // Otherwise nginx holds the events back.
+                .with_header("X-Accel-Buffering", "no"),
             (Subject::Application(_), "/") => page::response(&page::APPLICATION.replace("<!--links-->", &self.links)),
             (Subject::Cluster(_), "/") => page::response(&page::CLUSTER.replace("<!--links-->", &self.links)),
             (Subject::Application(_), "/status") | (Subject::Cluster(_), "/cluster") => {
-                Response::new(200, "application/json", self.json())
+                Response::new(200, "application/json", self.json().0)
             }
             (Subject::Application(application), "/metrics") => metrics(application.metrics()),
             (Subject::Cluster(member), "/metrics") => metrics(member.metrics()),
@@ -261,43 +208,47 @@ impl Console {
                 .values()
                 .next()
                 .map_or_else(|| Response::text(503, "this process runs no task"), |task| task.page(path)),
-            (Subject::Cluster(member), _) => {
-                let task = path.strip_prefix("/tasks/").and_then(|rest| rest.split_at_checked(rest.find('/')?));
-                let page = task.and_then(|(number, path)| Some(member.tasks().get(&number.parse().ok()?)?.page(path)));
-                page.unwrap_or_else(missing)
-            }
+            (Subject::Cluster(_), _) => match self.task_at(path) {
+                Some((number, _, "")) => Response::text(308, "").with_header("Location", format!("{number}/")),
+                Some((_, task, path)) => task.page(path),
+                None => missing(),
+            },
             (Subject::Application(_), _) => missing(),
         }
     }
 
-    /// Returns the state as a server-sent event.
-    pub(crate) fn event(&self) -> String {
-        format!("data: {}\n\n", self.json())
+    /// Returns the number and the console of the task that a path is below, and the rest of the path.
+    pub(crate) fn task_at<'p>(&self, path: &'p str) -> Option<(u32, Console, &'p str)> {
+        let (Subject::Cluster(member), rest) = (&self.subject, path.strip_prefix("/tasks/")?) else { return None };
+        let (number, rest) = rest.split_at(rest.find('/').unwrap_or(rest.len()));
+        let number = number.parse().ok()?;
+        let links = "<a href=\"../../\">All tasks</a>".into();
+        Some((number, Console { links, ..member.tasks().remove(&number)? }, rest))
+    }
+
+    /// Returns the state as a server-sent event, and whether it is the last one.
+    pub(crate) fn event(&self) -> (String, bool) {
+        let (json, is_last) = self.json();
+        (format!("data: {json}\n\n"), is_last)
     }
 
     pub(crate) fn access(&self) -> &Access {
         &self.access
     }
 
-    fn json(&self) -> String {
-        let json = match &self.subject {
+    fn json(&self) -> (String, bool) {
+        let (json, is_last) = match &self.subject {
             Subject::Application(application) => {
                 let status = application.status();
-                let summary = Summary::of(&status);
-                serde_json::to_string(&Shown {
-                    summary: Summary { verdict: summary.verdict.with_lead(application.lead_ms()), ..summary },
-                    incidents: application.incidents(),
-                    status,
-                    passed_over: application.passed_over(),
-                    notable_keys: application.notable_keys(),
-                })
+                let is_last = status.phase == Phase::Stopped;
+                (serde_json::to_string(&Shown { summary: Summary::of(&status), status }), is_last)
             }
             Subject::Cluster(member) => {
                 let here: Vec<u32> = member.tasks().into_keys().collect();
-                serde_json::to_string(&serde_json::json!({ "overview": member.overview(), "here": here }))
+                (serde_json::to_string(&serde_json::json!({ "overview": member.overview(), "here": here })), false)
             }
         };
-        json.unwrap_or_else(|error| format!("\"{error}\""))
+        (json.unwrap_or_else(|error| format!("\"{error}\"")), is_last)
     }
 
     fn mounted(&self) -> MutexGuard<'_, Mounted> {
@@ -308,16 +259,6 @@ impl Console {
         let is_below =
             |mounted: &str| path.strip_prefix(mounted).is_some_and(|rest| rest.is_empty() || rest.starts_with('/'));
         self.mounted().iter().find(|(mounted, _)| is_below(mounted)).map(|(_, handler)| handler.clone())
-    }
-}
-
-/// Fails only if a restart of the process can help: not for a missing broker or a full disk.
-fn live(status: &Status) -> Result<(), String> {
-    let idle_ms = status.now_ms.saturating_sub(status.active_ms);
-    let explained = !status.waits.is_empty() || status.phase == Phase::Starting;
-    match idle_ms > HUNG_MS && !explained {
-        true => Err(format!("nothing has happened for {}, and no reason is known", duration(idle_ms))),
-        false => Ok(()),
     }
 }
 
@@ -379,7 +320,7 @@ mod tests {
     #[test]
     fn the_console_only_reads() {
         let mut request = Request::get("/").with_header("Host", "localhost");
-        for method in ["POST", "PUT", "DELETE", "HEAD", "get"] {
+        for method in ["POST", "PUT", "DELETE", "get"] {
             request.method = method.into();
             assert_eq!(console(Status::default()).respond(&request).status, 405, "{method}");
         }

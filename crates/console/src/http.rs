@@ -39,6 +39,10 @@ impl Request {
         header(&self.headers, name)
     }
 
+    pub(crate) fn only_reads(&self) -> bool {
+        matches!(&*self.method, "GET" | "HEAD")
+    }
+
     /// Returns the path without the query.
     pub fn path(&self) -> &str {
         self.target.split('?').next().unwrap_or_default()

@@ -8,6 +8,7 @@
 //! Programs do not depend on this crate. They call `console("127.0.0.1:4040")` on the context's builder.
 
 mod access;
+mod cluster;
 mod console;
 mod framing;
 mod http;
@@ -19,12 +20,13 @@ mod verdict;
 mod words;
 
 pub use access::Access;
-pub use console::{Application, ClusterMember, Console, Overview};
+pub use cluster::{ClusterMember, Overview};
+pub use console::{Application, Console};
 pub use http::{Request, Response};
 pub use server::Server;
 pub use status::{
-    Batch, Busy, Checkpoint, Cursors, EventTime, Memory, NotableKey, Partition, PassedOverFiles, Phase, Problem,
-    ProblemKind, Role, ShownIncident, Stage, Start, StateOfOperator, Status, Wait,
+    Batch, Busy, Checkpoint, Cursors, DeadLetter, Dropped, EventTime, Memory, NotableKey, Partition, PassedOverFiles,
+    Phase, Problem, ProblemKind, Role, ShownIncident, Stage, Start, StateOfOperator, Status, Wait,
 };
 pub use summary::{CrashCost, Delays, Slowest, StageFigures, Summary};
-pub use verdict::{Level, Verdict};
+pub use verdict::{ClusterHealth, Level, Verdict};

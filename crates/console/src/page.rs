@@ -13,6 +13,7 @@ macro_rules! page {
             "</style>\n",
             include_str!($body),
             "<script nonce=\"{nonce}\">",
+            include_str!("page/live.js"),
             include_str!($script),
             "</script>\n</html>\n"
         )

@@ -19,9 +19,11 @@ const REQUEST_TIMEOUT: Duration = Duration::from_secs(5);
 const WRITE_TIMEOUT: Duration = Duration::from_secs(5);
 /// Interval between two events of an open page.
 const EVENT_INTERVAL: Duration = Duration::from_millis(500);
+/// Time that a server which stops waits for its last event to reach the open pages.
+const LAST_EVENT_TIMEOUT: Duration = WRITE_TIMEOUT;
 const STACK_BYTES: usize = 256 << 10;
 
-/// A running server. Dropping it closes the port and all connections.
+/// A running server. Dropping it sends a last event to the open pages, and closes the port and all connections.
 #[derive(Debug)]
 pub struct Server {
     address: SocketAddr,
@@ -58,7 +60,7 @@ impl Purpose {
         match request.path() {
             "/livez" | "/readyz" | "/metrics" => &[Purpose::Monitoring],
             // A page that gets only one event asks again.
-            "/events" => &[Purpose::Events, Purpose::Other],
+            path if path.ends_with("/events") && request.method == "GET" => &[Purpose::Events, Purpose::Other],
             _ => &[Purpose::Other],
         }
     }
@@ -145,6 +147,9 @@ impl Drop for Server {
         if let Some(thread) = self.thread.take().filter(|_| woken) {
             let _ = thread.join();
         }
+        let state = self.shared.state.lock().unwrap_or_else(PoisonError::into_inner);
+        let is_sending = |state: &mut State| state.answering[Purpose::Events as usize] > 0;
+        drop(self.shared.stopped.wait_timeout_while(state, LAST_EVENT_TIMEOUT, is_sending));
     }
 }
 
@@ -180,6 +185,7 @@ struct Connection {
 impl Drop for Connection {
     fn drop(&mut self) {
         self.shared.change(|state| state.remove(&self.stream, self.purpose));
+        self.shared.stopped.notify_all();
     }
 }
 
@@ -198,17 +204,26 @@ impl Connection {
             return write(&self.stream, &Response::text(503, "too many requests at once"));
         }
         let response = self.console.respond(&request);
-        let goes_on = self.purpose == Some(Purpose::Events) && response.status == 200;
-        if !goes_on {
-            return write(&self.stream, &response);
-        }
         let mut out = &*self.stream;
+        if request.method == "HEAD" {
+            return write_head(out, &response, Some(response.body.len()));
+        }
+        let task =
+            self.console.task_at(request.path()).filter(|(.., rest)| *rest == "/events").map(|(_, task, _)| task);
+        let console = task.as_ref().or((request.path() == "/events").then_some(&*self.console));
+        let Some(console) = console.filter(|_| self.purpose == Some(Purpose::Events) && response.status == 200) else {
+            return write(out, &response);
+        };
         write_head(out, &response, None)?;
         out.write_all(&response.body)?;
-        while self.shared.pause() {
-            out.write_all(self.console.event().as_bytes())?;
+        loop {
+            let goes_on = self.shared.pause();
+            let (event, is_last) = console.event();
+            out.write_all(event.as_bytes())?;
+            if is_last || !goes_on {
+                return Ok(());
+            }
         }
-        Ok(())
     }
 }
 

@@ -29,9 +29,21 @@ pub struct Status {
     pub cursors: Cursors,
     /// Batches that are due and not committed.
     pub missed_batches: u64,
+    /// Number of batches that are planned and not committed. A restart would compute them again.
+    pub uncommitted_batches: u64,
+    /// Their input records.
+    pub uncommitted_records: u64,
+    /// The longest time that a batch has taken from its plan to its commit in the last ten minutes.
+    pub worst_delay_ms: u64,
+    /// The stage whose function is running.
+    pub running: Option<String>,
+    /// What has given no sign of life for so long that only a restart helps. It fails `/livez`.
+    pub hang: Option<String>,
+    /// By how much batch time is ahead of the real time, if that is worth a warning.
+    pub lead_ms: Option<u64>,
     /// Estimated time from the start of a new process to the next result if this one were killed now.
     pub crash_cost_ms: u64,
-    /// Sources, operators and sinks, each after those it reads from.
+    /// Sources, the program's functions, operators and sinks, each after those it reads from.
     pub stages: Vec<Stage>,
     /// The newest completed batches, the oldest first.
     pub batches: Vec<Batch>,
@@ -49,6 +61,16 @@ pub struct Status {
     pub waits: Vec<Wait>,
     /// Errors and malformed records, grouped by place and text, the newest first.
     pub problems: Vec<Problem>,
+    /// The records that have left the pipeline since the start, other than through a filter or a sink.
+    pub drops: Vec<Dropped>,
+    /// The newest records that were left out because they fail, the newest first.
+    pub dead_letters: Vec<DeadLetter>,
+    /// The incidents since the start.
+    pub incidents: Vec<ShownIncident>,
+    /// The sources that pass over files.
+    pub passed_over: Vec<PassedOverFiles>,
+    /// The largest and the busiest keys.
+    pub notable_keys: Vec<NotableKey>,
     /// Starts of the process and recoveries inside it, the newest first.
     pub starts: Vec<Start>,
     /// Why the application has stopped, if an error stopped it.
@@ -82,11 +104,11 @@ pub struct Cursors {
     pub planned_ms: u64,
 }
 
-/// A source, an operator or a sink.
+/// A source, a function, an operator or a sink.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Stage {
-    /// The name that the program gave it.
+    /// The name that the program gave it. A function has its own name in Python, and its file and line in Rust.
     pub name: String,
     /// What it is: `kafka source`, `map_with_state`.
     pub kind: String,
@@ -94,6 +116,12 @@ pub struct Stage {
     pub role: Role,
     /// Names of the stages that it reads from.
     pub upstream: Vec<String>,
+    /// Where a source reads, or a sink writes.
+    pub place: String,
+    /// Records that it has received since the start, if they are counted.
+    pub records_in: Option<u64>,
+    /// Records that it has passed on since the start, if they are counted.
+    pub records_out: Option<u64>,
 }
 
 /// The place of a stage in the pipeline.
@@ -143,9 +171,9 @@ pub struct Batch {
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Busy {
-    /// Its name. That of an operator without a name begins with the next name before it: `lines.flat_map`.
+    /// The name of its stage. In a `transform`, that of the operator follows after a dot.
     pub name: String,
-    /// Its time, as a part of the batch's: what runs on two threads at once counts half.
+    /// Its time, summed over all threads.
     pub busy_ms: f64,
     /// Number of records that it received.
     pub records: u64,
@@ -229,8 +257,14 @@ pub struct EventTime {
     pub watermark_ms: Option<u64>,
     /// The partition of the input that it waits for; empty if all are idle.
     pub held_back_by: String,
-    /// Number of late records in the batches of [`Status::batches`].
+    /// Number of late records since the start.
     pub late_records: u64,
+    /// The records of its newest batches with input.
+    pub recent_records: u64,
+    /// How many of them it has dropped as late.
+    pub recently_dropped: u64,
+    /// When the first and the last records came that have not advanced the watermark, since it last moved.
+    pub standing_ms: Option<[u64; 2]>,
 }
 
 /// Memory used for state.
@@ -288,6 +322,32 @@ pub enum ProblemKind {
     Lost,
 }
 
+/// Records that a stage has dropped or set aside for one reason.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Dropped {
+    /// Name of the stage.
+    pub stage: String,
+    /// Why: `late`, `malformed`.
+    pub reason: String,
+    /// How many.
+    pub records: u64,
+}
+
+/// A record that was left out because it fails. Neither its content nor its error is here, because an error can quote it.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct DeadLetter {
+    /// The time of its batch.
+    pub at_ms: u64,
+    /// Where it was read.
+    pub origin: String,
+    /// The stage that has failed or refused it.
+    pub stage: String,
+    /// The sinks that get it.
+    pub destinations: Vec<String>,
+}
+
 /// An incident, such as late records, with its count since the start.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
@@ -318,4 +378,34 @@ pub struct Start {
     pub replayed_batches: Option<u64>,
     /// How long it took.
     pub took_ms: u64,
+}
+
+impl Status {
+    /// Returns for how long the oldest batch that is due has waited for its commit.
+    pub fn overdue_ms(&self) -> u64 {
+        let since_look_ms = self.now_ms.saturating_sub(self.active_ms);
+        self.missed_batches.checked_sub(1).map_or(0, |missed| missed * self.batch_interval_ms + since_look_ms)
+    }
+
+    /// Returns whether the engine has left out the last batches, because nothing is to do.
+    pub(crate) fn is_idle(&self) -> bool {
+        self.phase != Phase::Starting
+            && self.waits.is_empty()
+            && self.missed_batches == 0
+            && self.active_ms > self.cursors.committed_ms + self.batch_interval_ms
+    }
+
+    /// Returns the stage that an operator belongs to: itself, or for `top.transform.map` the stage `top`.
+    pub(crate) fn stage_of(&self, name: &str) -> Option<usize> {
+        let is_in = |stage: &str| name.strip_prefix(stage).is_some_and(|rest| rest.is_empty() || rest.starts_with('.'));
+        let stages = self.stages.iter().enumerate().filter(|(_, stage)| is_in(&stage.name));
+        stages.max_by_key(|(_, stage)| stage.name.len()).map(|(index, _)| index)
+    }
+
+    /// Returns the stage that a message is about. A function goes before the output that it was computed for.
+    pub fn stage_in(&self, message: &str) -> Option<&str> {
+        let from_operator = message.find("operator `").map_or(message, |at| &message[at..]);
+        let index = from_operator.split('`').skip(1).step_by(2).find_map(|name| self.stage_of(name))?;
+        Some(&self.stages[index].name)
+    }
 }

@@ -2,13 +2,13 @@
 
 use serde::{Deserialize, Serialize};
 
-use crate::status::{Batch, Role, Stage, Status};
+use crate::status::{Batch, Phase, Role, Stage, Status};
 use crate::verdict::{Verdict, judge};
 
 /// Number of batches that current figures are taken from. Few, so that a change shows after two or three batches.
 const RECENT: usize = 5;
-/// Delays are taken from the batches of this time.
-const DELAYS_MS: u64 = 10 * 60 * 1000;
+/// After so long without a commit, or two intervals if that is longer, all rates are zero.
+const STALL_MS: u64 = 5000;
 
 /// The figures that a reader wants, calculated from a [`Status`].
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
@@ -18,8 +18,10 @@ pub struct Summary {
     pub verdict: Verdict,
     /// Input records per second.
     pub records_per_second: f64,
-    /// Age of the newest committed batch.
-    pub result_age_ms: u64,
+    /// Input records since the start.
+    pub records: u64,
+    /// Age of the newest committed batch, if there is one. It is zero while nothing is to do.
+    pub result_age_ms: Option<u64>,
     /// How long batches took, from the durable plan to the commit.
     pub delays: Delays,
     /// The part of the batch interval that batches need, 1.0 being all of it. Computing and committing overlap, so this
@@ -35,7 +37,7 @@ pub struct Summary {
     pub crash: CrashCost,
 }
 
-/// Total delays of the batches of the last ten minutes.
+/// Total delays of the batches in [`Status::batches`].
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Delays {
@@ -43,7 +45,7 @@ pub struct Delays {
     pub median_ms: u64,
     /// 99 of 100 batches took no longer.
     pub p99_ms: u64,
-    /// The longest.
+    /// The longest of the last ten minutes, also of a batch that has not ended.
     pub max_ms: u64,
 }
 
@@ -51,7 +53,7 @@ pub struct Delays {
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Slowest {
-    /// Its name, or that of the operator without a name: `lines.flat_map`.
+    /// Its name.
     pub name: String,
     /// Index of its stage in [`Status::stages`].
     pub stage: Option<usize>,
@@ -71,12 +73,11 @@ pub struct StageFigures {
     pub share: f64,
 }
 
-/// What a crash would cost: of the batches since the newest checkpoint, the committed ones are
-/// applied from the log, and the others are computed.
+/// What a crash would cost.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct CrashCost {
-    /// Number of batches to apply or compute.
+    /// Number of batches to compute again.
     pub batches: u64,
     /// Their records.
     pub records: u64,
@@ -93,13 +94,27 @@ impl Summary {
         let mut summary = Summary {
             verdict: Verdict::default(),
             records_per_second: per_second(recent, status, |batch| batch.records),
-            result_age_ms: if status.is_idle() { 0 } else { status.now_ms.saturating_sub(status.cursors.committed_ms) },
+            records: status
+                .stages
+                .iter()
+                .filter(|stage| stage.role == Role::Source)
+                .filter_map(|stage| stage.records_out)
+                .sum(),
+            result_age_ms: match status.cursors.committed_ms {
+                _ if status.is_idle() => Some(0),
+                0 => None,
+                committed_ms => Some(status.now_ms.saturating_sub(committed_ms)),
+            },
             delays: delays(status),
             load: if status.is_idle() { 0.0 } else { load(recent, status.batch_interval_ms) },
             records_behind: behind.filter(|_| !partitions.is_empty()),
             stages: stage_figures(status, recent),
             slowest: slowest(status, recent),
-            crash: crash_cost(status),
+            crash: CrashCost {
+                batches: status.uncommitted_batches,
+                records: status.uncommitted_records,
+                takes_ms: status.crash_cost_ms,
+            },
         };
         summary.verdict = judge(status, &summary);
         summary
@@ -110,6 +125,10 @@ impl Summary {
 /// count by the time that they really took.
 fn per_second(recent: &[Batch], status: &Status, of: impl Fn(&Batch) -> u64) -> f64 {
     let (Some(first), Some(last), false) = (recent.first(), recent.last(), status.is_idle()) else { return 0.0 };
+    let has_stalled = status.now_ms.saturating_sub(last.end_ms) > STALL_MS.max(2 * status.batch_interval_ms);
+    if has_stalled || status.phase == Phase::Stopped {
+        return 0.0;
+    }
     let took_ms = match recent.len() {
         1 => status.batch_interval_ms,
         // Between the ends, the first batch's records are not included.
@@ -139,23 +158,16 @@ fn busy(recent: &[Batch]) -> (Vec<(&str, f64)>, f64) {
     (times, all)
 }
 
-/// Returns the stage that an operator belongs to: itself, or for `lines.flat_map` the stage `lines`.
-fn stage_of(status: &Status, name: &str) -> Option<usize> {
-    let is_in = |stage: &str| name.strip_prefix(stage).is_some_and(|rest| rest.is_empty() || rest.starts_with('.'));
-    let stages = status.stages.iter().enumerate().filter(|(_, stage)| is_in(&stage.name));
-    stages.max_by_key(|(_, stage)| stage.name.len()).map(|(index, _)| index)
-}
-
 fn slowest(status: &Status, recent: &[Batch]) -> Option<Slowest> {
     let (times, all) = busy(recent);
     let (name, ms) = times.into_iter().max_by(|a, b| a.1.total_cmp(&b.1)).filter(|(_, ms)| *ms > 0.0)?;
-    Some(Slowest { name: name.to_owned(), stage: stage_of(status, name), share: ms / all })
+    Some(Slowest { name: name.to_owned(), stage: status.stage_of(name), share: ms / all })
 }
 
 fn stage_figures(status: &Status, recent: &[Batch]) -> Vec<StageFigures> {
     let (times, all) = busy(recent);
     let figures = |(index, stage): (usize, &Stage)| {
-        let busy_ms = times.iter().filter(|(name, _)| stage_of(status, name) == Some(index)).map(|(_, ms)| ms).sum();
+        let busy_ms = times.iter().filter(|(name, _)| status.stage_of(name) == Some(index)).map(|(_, ms)| ms).sum();
         let records = |batch: &Batch| match stage.role {
             Role::Source => batch.inputs.iter().find(|(source, _)| *source == stage.name).map_or(0, |input| input.1),
             _ => batch.busy.iter().find(|busy| busy.name == stage.name).map_or(0, |busy| busy.records),
@@ -170,32 +182,13 @@ fn stage_figures(status: &Status, recent: &[Batch]) -> Vec<StageFigures> {
 }
 
 fn delays(status: &Status) -> Delays {
-    let since_ms = status.now_ms.saturating_sub(DELAYS_MS);
-    let batches = status.batches.iter().filter(|batch| batch.end_ms >= since_ms);
     let mut delays: Vec<u64> =
-        batches.map(|batch| batch.waited_ms + batch.computed_ms + batch.committed_in_ms).collect();
+        status.batches.iter().map(|batch| batch.waited_ms + batch.computed_ms + batch.committed_in_ms).collect();
     delays.sort_unstable();
     // The smallest delay that the given part of the batches does not exceed.
     let at =
         |percent: usize| delays.get((delays.len() * percent).div_ceil(100).max(1) - 1).copied().unwrap_or_default();
-    Delays { median_ms: at(50), p99_ms: at(99), max_ms: at(100) }
-}
-
-fn crash_cost(status: &Status) -> CrashCost {
-    let again = status.batches.iter().filter(|batch| batch.time_ms > status.cursors.checkpoint_ms);
-    let cost = CrashCost { takes_ms: status.crash_cost_ms, ..CrashCost::default() };
-    again.fold(cost, |cost, batch| CrashCost {
-        batches: cost.batches + 1,
-        records: cost.records + batch.records,
-        ..cost
-    })
-}
-
-impl Status {
-    /// Returns whether the engine has left out the last batches.
-    pub(crate) fn is_idle(&self) -> bool {
-        self.missed_batches == 0 && self.active_ms > self.cursors.committed_ms + self.batch_interval_ms
-    }
+    Delays { median_ms: at(50), p99_ms: at(99), max_ms: status.worst_delay_ms.max(status.overdue_ms()) }
 }
 
 #[cfg(test)]
@@ -223,7 +216,6 @@ mod tests {
             now_ms: batches * 1000 + 600,
             batch_interval_ms: 1000,
             cursors: Cursors { checkpoint_ms: 7000, committed_ms: batches * 1000, planned_ms: batches * 1000 },
-            crash_cost_ms: 1200,
             stages: vec![stage("lines", Role::Source), stage("counts", Role::Operator)],
             batches: (1..=batches).map(batch).collect(),
             ..Status::default()
@@ -240,19 +232,29 @@ mod tests {
         let unnamed = Summary::of(&status(10, [300.0, 100.0])).slowest;
         assert_eq!(unnamed.map(|slowest| (slowest.name, slowest.stage)), Some(("lines.map".into(), Some(0))));
         assert_eq!(summary.load, 0.4);
-        assert_eq!(summary.result_age_ms, 600);
+        assert_eq!(summary.result_age_ms, Some(600));
     }
 
     #[test]
-    fn a_crash_costs_the_batches_since_the_checkpoint() {
-        let cost = Summary::of(&status(10, [100.0, 300.0])).crash;
-        assert_eq!(cost, CrashCost { batches: 3, records: 300, takes_ms: 1200 });
+    fn a_stall_has_no_rate_and_is_the_worst_delay() {
+        let stalled = Status { now_ms: 85_000, active_ms: 85_000, missed_batches: 75, ..status(10, [100.0, 300.0]) };
+        let summary = Summary::of(&stalled);
+        assert_eq!(
+            (summary.records_per_second, summary.result_age_ms, summary.delays.max_ms),
+            (0.0, Some(75_000), 74_000)
+        );
+    }
+
+    #[test]
+    fn a_start_that_waits_has_no_results() {
+        let waiting = Status { now_ms: 60_000, active_ms: 60_000, ..Status::default() };
+        assert_eq!(Summary::of(&waiting).result_age_ms, None);
     }
 
     #[test]
     fn percentiles_are_values_that_occurred() {
         let delays = Summary::of(&status(100, [0.0, 0.0])).delays;
-        assert_eq!(delays, Delays { median_ms: 60, p99_ms: 109, max_ms: 110 });
+        assert_eq!(delays, Delays { median_ms: 60, p99_ms: 109, max_ms: 0 });
     }
 
     #[test]

@@ -1,6 +1,6 @@
 //! The server as a client sees it: limits of size, number and time, and that it ends.
 
-use std::io::{Read, Write};
+use std::io::{BufRead, BufReader, Read, Write};
 use std::net::{SocketAddr, TcpStream};
 use std::sync::{Arc, Barrier};
 use std::time::Duration;
@@ -65,8 +65,10 @@ fn events_go_on_until_the_server_ends() {
     let server = server();
     let mut page = connect(server.address());
     page.write_all(b"GET /events HTTP/1.1\r\nHost: localhost\r\n\r\n").unwrap();
+    // A read may end anywhere in an event.
+    let mut lines = BufReader::new(&page).lines().map(Result::unwrap);
     for _ in 0..3 {
-        assert!(read_until(&mut page, "\n\n").contains("counting"));
+        assert!(lines.find(|line| line.starts_with("data: ")).unwrap().contains("counting"));
     }
     let address = server.address();
     drop(server);

@@ -91,6 +91,7 @@ pub mod stream {
 pub mod extend {
     pub use crate::cluster::open::OneTask;
     pub use crate::cluster::status::ClusterStatusOrders;
+    pub use crate::compute::exec::enter_function;
     pub use crate::context::supervisor::notify_systemd;
     pub use crate::graph::input_rules::GraphInputRules;
     pub use crate::graph::key_forms::GraphKeyForms;
@@ -99,6 +100,7 @@ pub mod extend {
     pub use crate::graph::pacing::GraphPacing;
     pub use crate::graph::parts::GraphChanges;
     pub use crate::graph::readings::GraphReadings;
+    pub use crate::graph::step_names::GraphFunctions;
     pub use crate::graph::steps::GraphSteps;
     pub use crate::handles::end::ContextEnd;
     pub use crate::handles::running::RunningSupervision;
@@ -116,7 +118,8 @@ pub mod extend {
     pub use crate::operators::per_batch::narrow::StreamPieces;
     pub use crate::operators::replacements::GraphReplacements;
     pub use crate::operators::replacements::ViewChanges;
-    pub use crate::operators::shuffle::operator::Retractions;
+    pub use crate::operators::shuffle::earlier::GraphTasks;
+    pub use crate::operators::shuffle::operator::StreamRouting;
     pub use crate::operators::state::global::BatchChoice;
     pub use crate::operators::state::global::ReplicatedState;
     pub use crate::operators::state::map_with_state::InterpretedState;

@@ -22,8 +22,8 @@ use millpond_kafka::{KafkaConnection, KafkaTasks};
 /// processes wait until the first one ends.
 ///
 /// The plan of a batch is committed in the same Kafka transaction as its output. The newest checkpoint is uploaded every ten
-/// seconds (`checkpoint_interval`), in the background. A process on another machine fetches it, and computes the batches since
-/// then again.
+/// seconds (`checkpoint_interval`), in the background. A process on another machine fetches it, and applies the rows that
+/// later batches have changed.
 ///
 /// ```no_run
 /// use millpond::prelude::*;
@@ -130,7 +130,7 @@ impl Cluster {
 
     /// Number of further processes that fetch each checkpoint of a task. Default: 0.
     ///
-    /// A standby needs only disk space. If the owner dies, it computes the batches since the checkpoint again.
+    /// A standby needs only disk space. If the owner dies, it applies the rows that have changed since the checkpoint.
     pub fn standbys(mut self, standbys: usize) -> Self {
         self.member.standbys = standbys;
         self

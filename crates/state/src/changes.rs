@@ -1,4 +1,4 @@
-//! The rows that tasks change, as bytes for the caller's log (docs/formats-state.md, "Logged changes"). [`Applying`] adds them to the
+//! The rows that tasks change, as bytes for the caller's log (crates/state/FORMAT.md, "Logged changes"). [`Applying`] adds them to the
 //! state of a snapshot.
 //!
 //! [`Applying`]: crate::Applying

@@ -1,5 +1,5 @@
 //! Encoded changes for the database: rows with a full key and a stored value or a removal. Format
-//! (docs/formats-state.md): key = {shard u16 BE, encoded key}, value = {codec u8, schema version as LEB128, payload}.
+//! (crates/state/FORMAT.md): key = {shard u16 BE, encoded key}, value = {codec u8, schema version as LEB128, payload}.
 
 use crate::error::{Error, Result};
 use crate::place::{Place, StateValue};

@@ -1,4 +1,4 @@
-//! Binary format of a segment: the segment header and the frame header. Documented in docs/formats-log.md.
+//! Binary format of a segment: the segment header and the frame header. Documented in crates/wal/FORMAT.md.
 //!
 //! Numbers are little-endian. Checksums are CRC-32 as in zlib and PNG. The checksum of a frame header covers the
 //! segment number and the frame's offset, so that a leftover frame in a recycled file, or a misplaced one, is never

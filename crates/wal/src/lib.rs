@@ -8,7 +8,7 @@
 //! [`DirectoryLock`] prevents concurrent use.
 //!
 //! The log relies on two assumptions: `fdatasync` makes data durable, and rewriting a sector does not damage bytes in
-//! it that stay the same. The format is documented in `docs/formats-log.md`.
+//! it that stay the same. The format is documented in `crates/wal/FORMAT.md`.
 //!
 //! # Failpoints
 //! With the feature `failpoints`, the following points of the `fail` crate are available:

@@ -66,6 +66,8 @@ fn victim() {
     };
     let log = Log::open(Arc::new(DiskFileSystem), &directory.join("log"), options(), visit).unwrap();
     let gate = Barrier::new(WRITERS.into());
+    // The checks need the last frame of each writer, even of one that has stalled.
+    let segments = &[const { AtomicU64::new(0) }; WRITERS as usize];
     std::thread::scope(|scope| {
         for writer in 0..WRITERS {
             let (log, gate, mut number) = (&log, &gate, found.last.get(&writer).copied().unwrap_or(0));
@@ -75,11 +77,13 @@ fn victim() {
                     number += 1;
                     let mut payload = number.to_le_bytes().to_vec();
                     payload.resize(8 + (number as usize * 97) % 5000, writer);
-                    log.append(writer, &payload).unwrap();
+                    segments[usize::from(writer)]
+                        .store(log.append(writer, &payload).unwrap().segment, Ordering::SeqCst);
                     // One write call a line: a line is there whole or not at all.
                     std::io::stdout().write_all(format!("acknowledged {writer} {number}\n").as_bytes()).unwrap();
                     if writer == 0 {
-                        log.release(Position { segment: log.end().segment.saturating_sub(6), offset: 0 }).unwrap();
+                        let oldest = segments.iter().map(|segment| segment.load(Ordering::SeqCst)).min().unwrap();
+                        log.release(Position { segment: oldest.saturating_sub(6), offset: 0 }).unwrap();
                     }
                 }
             });

@@ -1,6 +1,6 @@
 //! The cursor file of a file sink. It is replaced as a whole, and its rename is the commit (H23).
 //!
-//! Layout (docs/formats.md): magic `MPFS`, version, length-prefixed cursor, times of the batches with staged output,
+//! Layout (crates/engine/FORMAT.md): magic `MPFS`, version, length-prefixed cursor, times of the batches with staged output,
 //! CRC-32 of everything before it. Version 1 had the name of one staged directory instead of the times. Version 3 is
 //! written only with an open directory, which follows the times.
 

@@ -1,4 +1,4 @@
-//! [`Entry`]: what the source knows about one file, and its bytes as a position (docs/formats.md, "Files").
+//! [`Entry`]: what the source knows about one file, and its bytes as a position (crates/engine/FORMAT.md, "Files").
 
 use std::os::unix::ffi::OsStrExt;
 use std::path::Path;

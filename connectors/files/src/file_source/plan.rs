@@ -1,4 +1,4 @@
-//! Binary format of a plan's ranges of text (docs/formats.md, "Files").
+//! Binary format of a plan's ranges of text (crates/engine/FORMAT.md, "Files").
 
 use std::ffi::OsString;
 use std::os::unix::ffi::{OsStrExt, OsStringExt};

@@ -1,4 +1,4 @@
-//! What a sink stores for its next start (docs/formats.md, "What a Kafka sink remembers"): the cluster id, and the
+//! What a sink stores for its next start (crates/engine/FORMAT.md, "What a Kafka sink remembers"): the cluster id, and the
 //! transactional ids that may still have a live producer (H4).
 //!
 //! An id that is no longer used is kept until a checkpoint contains a batch committed with its successor. By then the

@@ -1,4 +1,4 @@
-//! Asks a decoder's server about the records that arrive, and keeps its answers in the plans (docs/formats.md, "Answers in the plans of a Kafka source").
+//! Asks a decoder's server about the records that arrive, and keeps its answers in the plans (crates/engine/FORMAT.md, "Answers in the plans of a Kafka source").
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};

@@ -1,4 +1,4 @@
-//! Binary format of log blocks with record content (docs/formats.md, "Blocks of a Kafka source").
+//! Binary format of log blocks with record content (crates/engine/FORMAT.md, "Blocks of a Kafka source").
 
 use millpond_connector::bytes::{Reader, Writer};
 use millpond_connector::{Error, ErrorKind, Result};

@@ -30,6 +30,17 @@ impl<D: Decode> Source for KafkaSource<D> {
         String::new()
     }
 
+    fn describe(&self) -> String {
+        let topics = match &self.options.subscription {
+            Subscription::Topics(topics) => topics.join(", "),
+            Subscription::Pattern(pattern) => pattern.clone(),
+            Subscription::Assigned(all) => {
+                Vec::from_iter(all.iter().map(|(topic, at)| format!("{topic}/{at}"))).join(", ")
+            }
+        };
+        format!("Kafka topic {topics} at {}", self.options.brokers)
+    }
+
     fn replay(&self) -> Replay {
         if self.options.keep_records_in_log { Replay::FromLog } else { Replay::ByPosition }
     }

@@ -132,6 +132,8 @@ pub(super) struct Watched {
 pub(super) struct WatchedTopic {
     pub(super) id: TopicId,
     pub(super) missed: u32,
+    /// Whether this process has found it.
+    pub(super) was_seen: bool,
 }
 
 impl Fetcher {

@@ -37,7 +37,7 @@ impl Fetcher {
             keys(topics).filter(is_new).collect()
         };
         for topic in topics.iter().filter(|topic| topic.error.is_none()) {
-            self.topics.entry(topic.name.clone()).or_insert(WatchedTopic { id: topic.id, missed: 0 });
+            self.topics.entry(topic.name.clone()).or_insert(WatchedTopic { id: topic.id, missed: 0, was_seen: true });
         }
         if new.is_empty() {
             return Ok(new);

@@ -39,6 +39,7 @@ impl Fetcher {
         for name in names {
             let found = topics.iter().find(|topic| topic.name == name && topic.error.is_none());
             let Some(watched) = self.topics.get_mut(&name) else { continue };
+            watched.was_seen |= found.is_some();
             match found {
                 None => {
                     watched.missed += 1;
@@ -89,7 +90,12 @@ impl Fetcher {
     fn topic_is_gone(&mut self, topic: &str) -> Result<()> {
         // With a pattern, topics may be deleted once they have been read completely.
         if self.discovery.is_pattern() && self.is_read_whole(topic) {
-            tracing::info!(source = self.task.name, "topic {topic} was deleted, after it had been read to its end");
+            if self.topics.get(topic).is_some_and(|watched| watched.was_seen) {
+                tracing::info!(source = self.task.name, "topic {topic} was deleted, after it had been read to its end");
+            } else {
+                let detail = format!("topic {topic} was deleted during downtime, and may have got more records before");
+                self.task.incidents.part(topic).note(Incident::UnknownPosition, 1, detail);
+            }
         } else {
             self.lose(&format!("topic {topic} was deleted; its unread records are lost"), None)?;
         }
@@ -160,7 +166,11 @@ impl Fetcher {
             match found {
                 None if finished.contains(topic) => {
                     // The metadata of a broker that has just started may be incomplete. Later discoveries decide.
-                    self.topics.entry(topic.to_owned()).or_insert(WatchedTopic { id: position.topic_id, missed: 1 });
+                    self.topics.entry(topic.to_owned()).or_insert(WatchedTopic {
+                        id: position.topic_id,
+                        missed: 1,
+                        was_seen: false,
+                    });
                 }
                 Some(found) if finished.contains(topic) && position.topic_id.is_another(found.id) => {
                     let name = partition_name(topic, key.1);

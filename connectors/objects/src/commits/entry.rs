@@ -1,4 +1,4 @@
-//! An entry of the log of commits (docs/formats.md, "In a cluster"). The newest one says everything that a successor needs.
+//! An entry of the log of commits (crates/engine/FORMAT.md, "In a cluster"). The newest one says everything that a successor needs.
 
 use std::path::{Path, PathBuf};
 

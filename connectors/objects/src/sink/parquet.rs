@@ -14,7 +14,7 @@ impl<T: DeserializeOwned> ObjectSink<Parquet<T>> {
     ///
     /// A struct has a column for each field. The elements of a tuple are columns too, and a struct in it contributes its own.
     /// Times, dates, decimals and UUIDs get columns of their types, and enums with data become JSON text.
-    /// `docs/connectors` has the whole table.
+    /// `docs/connect/object-stores.md` has the whole table.
     ///
     /// ```
     /// use millpond::objects::{ObjectSink, Parquet};

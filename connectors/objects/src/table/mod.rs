@@ -37,7 +37,7 @@ const ATTEMPTS: u32 = 100;
 /// Files that are older are not committed, because a cleanup could mistake them for those of a dead process.
 pub(crate) const UNCOMMITTED_LIMIT_MS: i64 = 3_600_000;
 
-/// What a table records about one writer (docs/formats.md, "Tables").
+/// What a table records about one writer (crates/engine/FORMAT.md, "Tables").
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Marks {
     /// Time of the last batch whose rows are in the table; 0 if there is none.

@@ -1,4 +1,4 @@
-//! [`Position`]: everything that the source needs to continue. It is stored with each group of records (docs/formats.md).
+//! [`Position`]: everything that the source needs to continue. It is stored with each group of records (crates/engine/FORMAT.md).
 
 use std::fmt;
 

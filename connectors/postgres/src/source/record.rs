@@ -1,4 +1,4 @@
-//! The stored form of a change (docs/formats.md). It names its columns, so it can be decoded after any change of the schema.
+//! The stored form of a change (crates/engine/FORMAT.md). It names its columns, so it can be decoded after any change of the schema.
 
 use millpond_connector::Result;
 use millpond_connector::bytes::Reader;

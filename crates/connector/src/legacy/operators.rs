@@ -11,6 +11,8 @@ pub struct Operators {
     pub cancelled_lateness: Places,
     /// `drop_duplicates_within` neither looks up nor remembers the id of a late record.
     pub late_duplicates_pass: bool,
+    /// A time that is up to `at_most_ahead` in the future counts before later records have confirmed it.
+    pub future_steps_count: bool,
 
     /// A source without any known partition counts as idle.
     pub idle_without_partitions: bool,
@@ -44,6 +46,7 @@ impl Operators {
             paced_watermarks: planner.without_default("paced_watermark"),
             cancelled_lateness: planner.without_default("cancelled_lateness"),
             late_duplicates_pass: true,
+            future_steps_count: true,
             idle_without_partitions: before_third,
             last_time_waits_for_idle: before_third,
             waiting_keys_hold_by_tasks: before_third,

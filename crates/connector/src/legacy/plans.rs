@@ -1,4 +1,4 @@
-//! The layout of plans up to d796706b (docs/formats.md, "Earlier layouts").
+//! The layout of plans up to d796706b (crates/engine/FORMAT.md, "Earlier layouts").
 //!
 //! It had only a list of sources. All other facts were in a last, false source.
 

@@ -1,4 +1,4 @@
-//! Log entries and their encoding (docs/formats.md, "Entries of the log").
+//! Log entries and their encoding (crates/engine/FORMAT.md, "Entries of the log").
 
 use super::short_plan::ShortPlan;
 use crate::bytes::{Reader, Writer};

@@ -1,4 +1,4 @@
-//! Binary format of a queue's plans and positions (docs/formats.md, "Plans and positions of sources").
+//! Binary format of a queue's plans and positions (crates/engine/FORMAT.md, "Plans and positions of sources").
 
 use crate::bytes::{Reader, Writer};
 use crate::error::Result;

@@ -1,4 +1,4 @@
-//! The ids of the records in a block (docs/formats.md, "Plans and positions of sources"). The engine finds the repeated ones.
+//! The ids of the records in a block (crates/engine/FORMAT.md, "Plans and positions of sources"). The engine finds the repeated ones.
 
 use crate::bytes::{Reader, Writer};
 use crate::error::{Error, Result};

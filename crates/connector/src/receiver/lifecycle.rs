@@ -194,9 +194,10 @@ fn live_once<R: Receiver>(
     let delay = lifecycle.wait_for_request();
     report(receiver.call(Place::ReceiverStop, Receiver::on_stop));
     lifecycle.lock().active = false;
+    let stopped_ms = outside.clock.now_ms();
     outside.events.stopped();
     let Some(delay) = delay else { return false };
-    let end_ms = outside.clock.now_ms().saturating_add(u64::try_from(delay.as_millis()).unwrap_or(u64::MAX));
+    let end_ms = stopped_ms.saturating_add(u64::try_from(delay.as_millis()).unwrap_or(u64::MAX));
     while lifecycle.wait_until(outside, end_ms.min(outside.clock.now_ms() + REPORT_EVERY_MS)) {
         if outside.clock.now_ms() >= end_ms {
             return true;

@@ -1,4 +1,4 @@
-//! Which sequence numbers of one producer were accepted. They are its position (docs/formats.md, "Plans and positions of sources").
+//! Which sequence numbers of one producer were accepted. They are its position (crates/engine/FORMAT.md, "Plans and positions of sources").
 
 use std::collections::VecDeque;
 

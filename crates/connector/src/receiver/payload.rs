@@ -1,7 +1,7 @@
 //! Binary format of a block's records. They are decoded when the batch is computed, so a replay uses the same path as
 //! the first run.
 //!
-//! Layout (docs/formats.md, "Plans and positions of sources"): version, codec, the shape of values, then for each record its length and its
+//! Layout (crates/engine/FORMAT.md, "Plans and positions of sources"): version, codec, the shape of values, then for each record its length and its
 //! bytes. The length takes four bytes; its highest bit marks a record that was truncated because it was too long.
 
 use super::ids;

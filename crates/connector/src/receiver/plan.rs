@@ -1,4 +1,4 @@
-//! Binary format of a receiver's plan (docs/formats.md, "Plans and positions of sources").
+//! Binary format of a receiver's plan (crates/engine/FORMAT.md, "Plans and positions of sources").
 
 use crate::bytes::{Reader, Writer};
 use crate::error::Result;

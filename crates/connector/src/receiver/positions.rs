@@ -1,4 +1,4 @@
-//! Positions of a source's partitions, as stored with blocks and in plans (docs/formats.md, "Plans and positions of
+//! Positions of a source's partitions, as stored with blocks and in plans (crates/engine/FORMAT.md, "Plans and positions of
 //! sources").
 //!
 //! A receiver stores a position for each partition of the system that it reads, or a single one for the partition

@@ -1,4 +1,4 @@
-//! Binary format of a raw record in a block (docs/formats.md, "Plans and positions of sources").
+//! Binary format of a raw record in a block (crates/engine/FORMAT.md, "Plans and positions of sources").
 //!
 //! Layout: one byte that says which parts follow, then these parts in the order of their bits. The value takes the rest
 //! of the record.

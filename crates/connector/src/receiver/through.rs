@@ -238,6 +238,10 @@ impl<T: Send + 'static, R: 'static> Source for Through<T, R> {
         self.reader().identity()
     }
 
+    fn describe(&self) -> String {
+        self.reader().describe()
+    }
+
     fn replay(&self) -> Replay {
         self.reader().replay()
     }

@@ -9,7 +9,7 @@ const LENGTH: usize = 4 + 1 + 16 + 16 + 8 + 8 + 8 + 8 + 4;
 
 /// The position that a sink commits in the same transaction as a batch's output.
 ///
-/// [`encode`](Cursor::encode) returns 73 bytes (docs/formats.md), for sinks that store cursors as bytes.
+/// [`encode`](Cursor::encode) returns 73 bytes (crates/engine/FORMAT.md), for sinks that store cursors as bytes.
 ///
 /// ```
 /// use millpond_connector::BatchTime;

@@ -1,4 +1,4 @@
-//! The stored form of [`Records`], in which output waits in the log (docs/formats.md, "Results").
+//! The stored form of [`Records`], in which output waits in the log (crates/engine/FORMAT.md, "Results").
 
 use super::{RecordView, Records};
 use crate::bytes::{Reader, Writer};

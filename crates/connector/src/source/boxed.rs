@@ -20,6 +20,9 @@ impl<S: Source + ?Sized> Source for Box<S> {
     fn identity(&self) -> String {
         (**self).identity()
     }
+    fn describe(&self) -> String {
+        (**self).describe()
+    }
     fn replay(&self) -> Replay {
         (**self).replay()
     }

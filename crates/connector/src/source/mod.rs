@@ -143,6 +143,11 @@ pub trait Source: Send + 'static {
     /// graph's fingerprint: if it changes, this is a different source.
     fn identity(&self) -> String;
 
+    /// Says where it reads, for the console. It must have no secret. Default: its identity.
+    fn describe(&self) -> String {
+        self.identity()
+    }
+
     /// Returns what the source can do after a crash.
     fn replay(&self) -> Replay;
 

@@ -1,40 +1,17 @@
-// The page of a cluster: a sentence, links to the tasks of this process, and the tables that the server sends.
-"use strict";
 
-const byId = id => document.getElementById(id);
-
-function element(name, properties, ...children) {
-  const made = Object.assign(document.createElement(name), properties);
-  made.append(...children);
-  return made;
-}
-
-// Leaves what has not changed, so that focus and selection stay.
-function fill(parent, children) {
-  if (parent.innerHTML !== element("div", {}, ...children).innerHTML) parent.replaceChildren(...children);
-}
-
-function say(level, sentence) {
-  byId("verdict").className = `verdict ${level}`;
-  fill(byId("verdict"), [sentence]);
-}
-
-function showTable([title, rows], place) {
-  if (!byId(title)) {
-    const scroll = element("div", { className: "scroll", tabIndex: 0, role: "group", ariaLabel: title }, element("table", { id: title }));
-    byId("tables").append(element("section", { className: place ? "half" : "" }, element("h2", {}, title), scroll));
-  }
-  fill(byId(title), rows.map((row, number) => element("tr", {}, ...row.map(cell => element(number ? "td" : "th", {}, cell)))));
-}
-
-let silence;
-new EventSource("events").onmessage = ({ data }) => {
-  const { overview, here } = JSON.parse(data);
-  document.title = byId("application").textContent = overview.application;
-  say(overview.verdict.level, overview.verdict.sentence);
-  const links = here.flatMap(task => [" ", element("a", { href: `tasks/${task}/` }, `task ${task}`)]);
-  fill(byId("here"), here.length ? ["This process runs", ...links] : ["This process runs no task"]);
-  overview.tables.forEach(showTable);
-  clearTimeout(silence);
-  silence = setTimeout(() => say("bad", "This process does not answer. The tables show its last state."), 5000);
-};
+// The page of a cluster: the tables that the server sends, with links to the pages of tasks and processes.
+listen(({ overview: { application, verdict, tables, consoles, has_failed }, here }) => {
+  say(application, verdict, Date.now());
+  const link = (address, text) => address ? `<a href="${escape(address)}">${escape(text)}</a>` : escape(text);
+  const ofMember = (member, path = "") => Object.hasOwn(consoles, member) && `${location.protocol}//${consoles[member]}/${path}`;
+  const ofTask = (task, owner) => here.includes(Number(task)) ? `tasks/${task}/` : ofMember(owner, `tasks/${task}/`);
+  patch(element("here"), here.length ? `This process runs ${here.map(task => link(ofTask(task), `task ${task}`)).join(" ")}` : "This process runs no task");
+  const section = ([title, [headings, ...rows]], place) => {
+    const cell = (text, at, row) => link(!place && !at ? ofTask(text, row[headings.indexOf("owner")]) : ofMember(text), text);
+    return `<section class="${place ? "half" : ""}"><h2>${title}</h2><div class="scroll" tabindex="0" role="group" aria-label="${title}"><table id="${title}">`
+      + `<thead><tr>${headings.map(heading => `<th scope="col">${escape(heading)}</th>`).join("")}</tr></thead>`
+      + `<tbody>${rows.map(row => `<tr>${row.map(cell).map(html => `<td>${html}</td>`).join("")}</tr>`).join("")}</tbody></table></div></section>`;
+  };
+  patch(element("tables"), tables.map(section).join(""));
+  return has_failed;
+});

@@ -19,14 +19,14 @@ use crate::runtime::driver::resources::Resources;
 use crate::runtime::task::join::Joining;
 use crate::runtime::task::throttle::Throttle;
 use crate::storage::directory;
-use crate::storage::rescale::{NewSinks, Predecessor};
+use crate::storage::rescale::{Divided, NewSinks, Predecessor};
 use crate::threads::actor::Runtime;
 
 use crate::context::testing::TestHooks;
 use crate::graph::fingerprint::Fingerprint;
 use crate::graph::scope::Home;
 use crate::graph::{Graph, Replace};
-use crate::operators::program::Program;
+use crate::operators::shuffle::earlier::Earlier;
 use crate::operators::state::Readable;
 use millpond_connector::clock::{Clock, SystemClock};
 use millpond_connector::cluster::{ClusterStorage, IntoClusterStorage, MemberSettings, SHARDS, TaskStorage};
@@ -243,7 +243,7 @@ impl Builder<InCluster> {
             predecessor.as_ref().map(|(_, before)| before.count).filter(|before| count == 1 && *before > 1);
         let divided = former_count.map(|count| tasks.describe_for(count));
         // All processes ask the sinks of the first task, which also has those that only it runs.
-        let sinks = predecessor.is_some().then(|| tasks.describe_for(count));
+        let sinks = predecessor.is_some().then(|| tasks.describe_for(count)(&Earlier::default()));
         // Reports what is wrong with the pipeline here, and not on a thread of its first task.
         let (mut settings, storage) = tasks.settings_of(tasks.storage.only.as_ref().map_or(0, |only| only.start));
         let parts =
@@ -340,10 +340,17 @@ impl Tasks {
     }
 
     /// Describes the program for the first of so many tasks. It never runs like that.
-    fn describe_for(&self, count: u32) -> Result<Program> {
-        let storage = ClusterStorage { count, ..self.storage.clone() }.of_task(&self.settings.application, 0);
-        let (mut settings, describe) = (self.settings.clone(), Box::new(&*self.describe));
-        described(&mut settings, &Incidents::default(), Some(&storage), Replace::default(), describe)
+    fn describe_for(&self, count: u32) -> Divided {
+        let (cluster, settings) = (ClusterStorage { count, ..self.storage.clone() }, self.settings.clone());
+        let describe = self.describe.clone();
+        Box::new(move |earlier| {
+            let describe = Box::new(|graph: &Graph<'_>| {
+                graph.set_earlier(earlier);
+                describe(graph)
+            });
+            let storage = cluster.of_task(&settings.application, 0);
+            described(&mut settings.clone(), &Incidents::default(), Some(&storage), Replace::default(), describe)
+        })
     }
 
     pub(super) fn settings_of(&self, number: u32) -> (Settings, TaskStorage) {
@@ -369,9 +376,11 @@ impl Tasks {
             #[cfg(feature = "console")]
             console: self.console.of_task(),
         };
-        shuffles::open_task(&self.storage, &self.settings.application, |first_names| {
+        let predecessor = self.resources.predecessor.as_ref().filter(|_| self.fingerprint.has_views());
+        let inherited = predecessor.map(|before| before.earlier(storage, settings)).transpose()?;
+        shuffles::open_task(&self.storage, &self.settings.application, inherited.unwrap_or_default(), |earlier| {
             builder().open_boxed(Box::new(|graph| {
-                graph.set_first_names(first_names);
+                graph.set_earlier(earlier);
                 (self.describe)(graph)
             }))
         })

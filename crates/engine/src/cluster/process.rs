@@ -59,6 +59,9 @@ pub(super) struct Process {
     /// The tasks that have failed after they had run here, and that no process has continued since.
     unsaved: BTreeSet<u32>,
     report: Report,
+    /// When the headlines of its tasks were last looked at.
+    #[cfg(feature = "console")]
+    judged: Option<Instant>,
     since: Instant,
     ended: Receiver<(u32, Result<End>)>,
     reports: Sender<(u32, Result<End>)>,
@@ -103,6 +106,8 @@ impl Process {
             parked: BTreeSet::new(),
             unsaved: BTreeSet::new(),
             report: Report::default(),
+            #[cfg(feature = "console")]
+            judged: None,
             since: runtime.now(),
             runtime,
             ended,
@@ -180,6 +185,8 @@ impl Process {
             let panicked =
                 |text| Err(Error::new(ErrorKind::Restart, format!("the thread that runs tasks panicked: {text}")));
             let outcome = guard::caught(|| self.run()).unwrap_or_else(panicked);
+            #[cfg(feature = "console")]
+            shared.update(|state| state.last_error = outcome.as_ref().err().map(Error::to_string));
             drop(console);
             shared.ended(outcome);
         };
@@ -311,6 +318,8 @@ impl Process {
             Some((*task, trouble.chars().take(TROUBLE_CHARS).collect()))
         };
         self.me.troubles = state.slots.iter().filter_map(trouble).collect();
+        #[cfg(feature = "console")]
+        super::console::describe(&mut self.me, &mut self.judged, state, self.runtime.now());
     }
 
     /// Sends a heartbeat if one is due, or if others wait for what has changed.

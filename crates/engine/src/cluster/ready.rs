@@ -8,6 +8,7 @@ use super::running::{RunningCluster, State};
 use super::shuffles::check_steps;
 use crate::context::described;
 use crate::graph::{Graph, Replace};
+use crate::operators::shuffle::earlier::Earlier;
 use crate::protocol::manifest::Manifest;
 use crate::protocol::routes::Routes;
 use crate::storage::checkpoints::Checkpoints;
@@ -108,19 +109,21 @@ impl RunningCluster {
         let name = TaskHistory::read_newest(&*storage.log)?.newest_checkpoint().ok_or_else(not_uploaded)?;
         let stored = Checkpoints::new(&storage.checkpoints).find(&name)?.manifest;
         let manifest = Manifest::decode(&stored.meta)?;
-        let describe = |routes: &Routes| {
+        let describe = |earlier: &Earlier| {
             let (mut settings, incidents) =
                 (settings.clone(), tasks.resources.incidents.clone().unwrap_or_default().of_task());
             let describe = Box::new(|graph: &Graph<'_>| {
-                graph.set_first_names(&routes.first_names);
+                graph.set_earlier(earlier);
                 (tasks.describe)(graph)
             });
             described(&mut settings, &incidents, Some(&storage), Replace::default(), describe)
                 .map(|parts| (settings, parts))
         };
-        let (mut routes, (mut settings, mut parts)) = (Routes::stored(&manifest)?, describe(&Routes::default())?);
+        let mut routes = Routes::stored(&manifest)?;
+        let earlier = routes.of_views(&settings);
+        let (mut settings, mut parts) = describe(&earlier)?;
         if routes.name_shuffles(&parts, &manifest, &settings)? {
-            (settings, parts) = describe(&routes)?;
+            (settings, parts) = describe(&Earlier { first_names: routes.first_names.clone(), ..earlier })?;
         }
         routes.translate(&mut settings, &parts);
         let directory = path_of(&tasks.settings)?;

@@ -83,6 +83,9 @@ pub(super) struct State {
     pub(super) fits: Option<Result<(), String>>,
     #[cfg(feature = "console")]
     pub(super) console_address: Option<std::net::SocketAddr>,
+    /// The error that ends the process. The console shows it before callers learn of the end.
+    #[cfg(feature = "console")]
+    pub(super) last_error: Option<String>,
     pub(super) stop: Option<Stop>,
     /// Set when all tasks have ended. Of an error, every caller gets a copy.
     outcome: Option<Option<(ErrorKind, String)>>,

@@ -1,6 +1,5 @@
 //! Opens a task whose program may have renamed or removed a shuffle. What waits in a shuffle is state.
 
-use std::collections::BTreeMap;
 use std::path::Path;
 
 use millpond_state::Snapshot;
@@ -9,6 +8,7 @@ use crate::context::OpenContext;
 use crate::operators::event_time::progress::PROGRESS;
 use crate::operators::event_time::shuffle::route as route_of_event;
 use crate::operators::program::Program;
+use crate::operators::shuffle::earlier::Earlier;
 use crate::operators::shuffle::inbox::{Inbox, Route};
 use crate::operators::shuffle::label::{Kind, unlabelled};
 use crate::protocol::manifest::Manifest;
@@ -25,33 +25,45 @@ use millpond_connector::error::{Error, ErrorKind, Result};
 use millpond_connector::remedy::{ON_THE_BUILDER, Term};
 use millpond_connector::source::PartitionPosition;
 
-/// Calls `open` with the first names of the renamed shuffles. Only the task's checkpoint has them, so that can take two calls.
+const DRAINING: Term = Term(".draining()", "draining=True");
+
+/// Calls `open` with the shuffles of the stored views, and the first names of renamed ones. Only the task's checkpoint has them, so that
+/// can take three calls. `earlier` is what a rescale knows beforehand.
 ///
 /// # Errors
 /// Fails if records wait in a shuffle that the program no longer has. The task is not claimed yet.
 pub(super) fn open_task(
     cluster: &ClusterStorage,
     application: &str,
-    open: impl Fn(&BTreeMap<String, String>) -> Result<OpenContext>,
+    mut earlier: Earlier,
+    open: impl Fn(&Earlier) -> Result<OpenContext>,
 ) -> Result<OpenContext> {
-    let mut context = open(&BTreeMap::new())?;
+    let mut context = open(&earlier)?;
     if cluster.count == 1 || controls::broken("break-shuffle-left-behind") {
         return Ok(context);
     }
     let Opened { parts, manifest, settings, .. } = &context.opened;
     let tasks = || (0..cluster.count).map(|number| cluster.of_task(application, number));
-    // A task that has never run cannot tell which name was the first, so it asks one that has.
-    let asks = manifest.fingerprint.0.is_empty() && !settings.renamed.is_empty() && !parts.shuffles.inboxes.is_empty();
+    // A task that has never run cannot tell which ways the others have, so it asks one that has.
+    let must_agree = !settings.renamed.is_empty() || parts.graph.fingerprint.has_views();
+    let asks = manifest.fingerprint.0.is_empty() && must_agree && !parts.shuffles.inboxes.is_empty();
     let of_task = |task: TaskStorage| uploaded(&task, TaskHistory::read_newest(&*task.log)?.newest);
     let other = if asks { tasks().find_map(|task| of_task(task).transpose()).transpose()? } else { None };
-    let manifest = other.as_ref().unwrap_or(manifest);
-    let mut routes = Routes::stored(manifest)?;
-    if routes.name_shuffles(parts, manifest, settings)? {
+    let manifest = other.unwrap_or_else(|| manifest.clone());
+    let mut routes = Routes::stored(&manifest)?;
+    earlier.of_views.extend(routes.of_views(settings).of_views);
+    if earlier.of_views.iter().any(|name| !parts.graph.fingerprint.0.contains_key(name)) {
         drop(context);
-        context = open(&routes.first_names)?;
+        context = open(&earlier)?;
+    }
+    let is_renamed = routes.name_shuffles(&context.opened.parts, &manifest, &context.opened.settings)?;
+    earlier.first_names.clone_from(&routes.first_names);
+    if is_renamed {
+        drop(context);
+        context = open(&earlier)?;
     }
     let Opened { parts, settings, directory, .. } = &mut context.opened;
-    parts.shuffles.first_names.clone_from(&routes.first_names);
+    parts.shuffles.earlier = earlier;
     routes.translate(settings, parts);
     check_steps(cluster, application, &routes, parts, &directory.path().join(TRANSFER))?;
     if routes.with_other_steps(parts).next().is_some() {
@@ -83,8 +95,8 @@ pub(super) fn open_task(
         if waiting > 0 {
             return Err(Error::configuration(format!(
                 "shuffle `{name}` is not in the program any more, but {waiting} records wait in it. If it has another name now, call \
-                 .renamed(\"{name}\", new_name). To let it run empty, first deploy a program that has a filter before it which passes \
-                 nothing, and after it a union with the unfiltered stream. To drop these records, call .removed(\"{name}\")"
+                 .renamed(\"{name}\", new_name). To let it run empty, deploy the former program with {DRAINING}, stop all its processes \
+                 gracefully, and then start this one. To drop these records, call .removed(\"{name}\")"
             )));
         }
     }
@@ -138,10 +150,9 @@ pub(super) fn check_steps(
         }
         return Err(Error::configuration(format!(
             "the steps before or after shuffle `{}` have changed, but {why}. A record in it could get a step twice, or not at all. Deploy \
-             the former program with {}, stop all its processes gracefully, and then start this one. If such records may get the new \
+             the former program with {DRAINING}, stop all its processes gracefully, and then start this one. If such records may get the new \
              steps, start once with {} {ON_THE_BUILDER}",
             inbox.shuffle,
-            Term(".draining()", "draining=True"),
             Term(".accept_changed_program()", "app.accept_changed_program()"),
         )));
     }
@@ -150,14 +161,16 @@ pub(super) fn check_steps(
 
 fn why_not_empty(task: &TaskStorage, inbox: &Inbox, directory: &Path) -> Result<Option<String>> {
     let history = TaskHistory::read_recent(&*task.log)?;
-    let Some(name) = history.newest_checkpoint() else { return Ok(None) };
-    if history.end().map(|(planned, _)| planned) > batch_of(&name) {
+    let checkpoint = history.newest_checkpoint();
+    if checkpoint.as_ref().is_some_and(|name| history.end().map(|(planned, _)| planned) > batch_of(name)) {
         return Ok(Some(format!("{} still runs, or was killed", task.task)));
     }
     let (files, positions) = (Checkpoints::new(&task.checkpoints), committed_positions(task, &inbox.shuffle)?);
     let mut waits = false;
     task.log
         .read_shuffled(&inbox.shuffle, &positions, &mut |record| inbox.is_of_program(&record).map(|is| waits |= is))?;
-    waits = waits || fit::holds_records((&files, &files.find(&name)?), (&inbox.shuffle, inbox), directory)?;
+    if !waits && let Some(name) = checkpoint {
+        waits = fit::holds_records((&files, &files.find(&name)?), (&inbox.shuffle, inbox), directory)?;
+    }
     Ok(waits.then(|| format!("records wait in it for {}", task.task)))
 }

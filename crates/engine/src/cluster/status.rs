@@ -222,9 +222,9 @@ impl ClusterStatus {
             let moving_to = task.moving_to.clone().unwrap_or_default();
             [
                 task.number.to_string(),
+                task.lag_records.to_string(),
                 owner.into(),
                 time(task.committed_ms),
-                task.lag_records.to_string(),
                 task.followers.join(", "),
                 task.standbys.join(", "),
                 moving_to,
@@ -244,9 +244,9 @@ impl ClusterStatus {
         let moves =
             self.moves.iter().map(|one| [time(one.time_ms), one.task.to_string(), one.from.clone(), one.to.clone()]);
         [
-            table("Tasks", ["task", "owner", "committed", "lag", "followers", "standbys", "moving to"], tasks),
+            table("Tasks", ["task", "lag", "owner", "committed, UTC", "followers", "standbys", "moving to"], tasks),
             table("Members", ["member", "state", "version", "tasks"], members),
-            table("Moves", ["moved at", "task", "from", "to"], moves),
+            table("Moves", ["moved at, UTC", "task", "from", "to"], moves),
         ]
     }
 

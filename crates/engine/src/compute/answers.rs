@@ -1,4 +1,4 @@
-//! What a batch has learned from outside while it was computed (docs/formats.md, "Answers"). Its next attempt in the same process gets them again.
+//! What a batch has learned from outside while it was computed (crates/engine/FORMAT.md, "Answers"). Its next attempt in the same process gets them again.
 
 use bytes::Bytes;
 use millpond_connector::bytes::{Reader, Writer};

@@ -306,7 +306,7 @@ impl OpenContext {
         };
         #[cfg(feature = "console")]
         if opened.runtime.has_threads() {
-            console.serve(&running, &opened.settings)?;
+            console.serve(&running, &opened.parts.graph, &opened.settings)?;
         }
         let wake = mailbox.sender();
         opened.clock.on_change(Box::new(move || drop(wake.send(Message::Wake))));
@@ -324,14 +324,17 @@ impl OpenContext {
     }
 
     pub(crate) fn run_until_signal_with(self, ready: impl FnOnce(&RunningContext)) -> Result<()> {
-        let running = self.spawn()?;
-        running.give_signs_of_life();
-        let stopper = running.clone();
+        // The driver can commit at once, so the signals are handled before it exists.
+        let (sender, spawned) = std::sync::mpsc::channel::<RunningContext>();
         let signals = StopSignals::new(move || {
             supervisor::notify_systemd("STOPPING=1");
-            stopper.ask_to_stop();
-        });
-        let signals = signals.inspect_err(|_| drop(running.outbox.send(Message::StopNow)))?;
+            if let Ok(running) = spawned.recv() {
+                running.ask_to_stop();
+            }
+        })?;
+        let running = self.spawn()?;
+        let _ = sender.send(running.clone());
+        running.give_signs_of_life();
         let is_ready = running.status.wait(None, |shown| match shown.state {
             ContextState::Stopped => Some(false),
             _ => (shown.ready && shown.state == ContextState::Active || shown.stopping).then_some(shown.ready),

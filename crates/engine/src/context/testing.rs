@@ -214,6 +214,10 @@ impl Erased for FedSource {
         self.source.identity()
     }
 
+    fn describe(&self) -> String {
+        self.source.describe()
+    }
+
     fn capabilities(&self) -> Capabilities {
         self.source.capabilities()
     }

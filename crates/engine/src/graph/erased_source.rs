@@ -44,6 +44,7 @@ macro_rules! erased {
 erased! {
     kind(&Self) -> &'static str;
     identity(&Self) -> String;
+    describe(&Self) -> String;
     replay(&Self) -> Replay;
     start(&mut Self, start: SourceStart) -> Result<()>;
     plan(&mut Self, request: &PlanRequest) -> Result<Plan>;

@@ -6,6 +6,8 @@ use millpond_connector::error::{Error, Result};
 
 /// The kind of a table.
 pub(crate) const TABLE: &str = "as_table";
+/// The kind of a join with the versions of a table.
+pub(crate) const TABLE_JOIN: &str = "event_time_table_join";
 /// Marks an operator whose keys are in the tasks that read their partitions.
 pub(crate) const CO_PARTITIONED: &str = "[co-partitioned]";
 /// Marks an operator whose keys are all in the first task.
@@ -52,6 +54,10 @@ impl Fingerprint {
             None => what.to_owned(),
         };
         Fingerprint(self.0.iter().map(|(name, what)| (rename(name), describe(what))).collect())
+    }
+
+    pub(crate) fn has_views(&self) -> bool {
+        self.0.keys().any(|name| of_view(name).is_some())
     }
 
     /// Returns the first word of a part's description: `kafka` for `kafka source orders`.
@@ -114,11 +120,20 @@ impl Fingerprint {
         })
     }
 
+    fn shuffles(&self) -> BTreeSet<String> {
+        self.0.keys().filter_map(|writer| writer.strip_suffix(".out").map(str::to_owned)).collect()
+    }
+
+    /// Returns the sources whose records reach a part without passing a table.
+    pub(crate) fn streams_before<'a>(&'a self, name: &'a str) -> BTreeSet<&'a str> {
+        let ways = self.ways_from(name, &self.shuffles(), |part| self.kind_of(part) == Some(TABLE));
+        ways.into_keys().filter(|source| *source != name).collect()
+    }
+
     /// Returns the last table on each way to a part.
     pub(crate) fn tables_before(&self, name: &str) -> BTreeSet<String> {
-        let shuffles = self.0.keys().filter_map(|writer| writer.strip_suffix(".out").map(str::to_owned)).collect();
         let mut tables = BTreeSet::new();
-        self.ways_from(name, &shuffles, |part| {
+        self.ways_from(name, &self.shuffles(), |part| {
             tables.extend((self.kind_of(part) == Some(TABLE)).then(|| part.to_owned()));
             tables.contains(part)
         });

@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use super::key_types::KeyType;
+use super::step_names::Position;
 
 /// What the batches of a stream are made of. Later variants depend more on their bounds.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
@@ -50,6 +51,7 @@ pub(crate) struct Lineage {
     /// All records come from these shuffles, through operators without state. So the stream can be computed in rounds.
     pub(crate) is_divisible: bool,
     pub(crate) results: Results,
+    pub(crate) position: Position,
     /// The shuffles on each way from a source, or from an operator that repeats its results in later batches.
     ways: BTreeMap<Arc<str>, BTreeSet<Vec<usize>>>,
 }
@@ -69,6 +71,7 @@ impl Lineage {
     /// Returns the lineage of two streams together.
     pub(crate) fn and(mut self, other: Lineage) -> Lineage {
         self.has(other.content);
+        self.position.join(other.position);
         self.nearest.extend(other.nearest);
         self.sources.extend(other.sources);
         self.results = self.results.max(other.results);

@@ -1,4 +1,4 @@
-//! Which batches a program needs besides those with records (docs/decisions/batches.md).
+//! Which batches a program needs besides those with records (crates/engine/DECISIONS.md).
 
 use super::Graph;
 use crate::compute::rdd::RddEnv;

@@ -21,6 +21,7 @@ use crate::compute::exec::Accumulator;
 #[derive(Default)]
 pub(crate) struct GraphParts {
     pub(crate) incidents: Incidents,
+    pub(crate) step_names: super::step_names::StepNames,
     pub(crate) removals: super::removals::Removals,
     pub(crate) sources: Vec<AnySource>,
     /// The numbers of those whose stream has several handles.
@@ -92,6 +93,7 @@ impl GraphParts {
     pub(crate) fn refuse_change(&self, problem: &str, remedy: &str) -> Result<()> {
         const ACCEPT: Term = Term("call accept_changed_program()", "call app.accept_changed_program()");
         if self.accepts_change() {
+            tracing::warn!("accept_changed_program() lets this start go on, although {problem}");
             return Ok(());
         }
         Err(Error::configuration(format!("{problem}. {remedy}. If that does no harm, {ACCEPT} for this start")))

@@ -1,6 +1,7 @@
 //! The steps on both sides of each shuffle. A record that waits in it has had those of one program, and gets those of the next.
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
@@ -31,7 +32,7 @@ impl Graph<'_> {
         let drops = |kind: &String| kind.starts_with("filter") || kind.starts_with("flat_map");
         if is_named {
             lineage.results = Results::Unknown;
-            self.note_steps(label, lineage);
+            self.note_steps(&names[0], lineage);
         } else if let Results::Replacing(operator) = &lineage.results
             && kinds.iter().any(drops)
         {
@@ -39,11 +40,12 @@ impl Graph<'_> {
         }
     }
 
-    pub(crate) fn note_steps(&self, part: &str, lineage: &Lineage) {
+    pub(crate) fn note_steps(&self, part: &Arc<str>, lineage: &mut Lineage) {
+        self.reach(part, &mut lineage.position);
         self.with_parts(|parts| {
             for shuffle in &lineage.nearest {
                 let around = parts.steps.around.entry(parts.steps.shuffles[*shuffle].clone()).or_default();
-                around.entry(part.into()).or_insert(lineage.steps);
+                around.entry(part.to_string()).or_insert(lineage.steps);
             }
         });
     }

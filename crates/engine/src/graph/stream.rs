@@ -115,9 +115,11 @@ impl<'g> DStream<'g, Untyped> {
     }
 
     /// Takes a box, so that it is not compiled for each function.
+    #[track_caller]
     pub(crate) fn apply_boxed(self, operator: &str, f: Box<Apply>) -> Self {
         let label: Arc<str> = format!("{}.{operator}", self.label).into();
-        let (node, inner, upstream) = (self.node(), label.clone(), self.as_stateless_upstream());
+        let (node, mut upstream) = (self.node(), self.as_stateless_upstream());
+        let inner = self.graph.step(operator, &label, &mut upstream.lineage);
         DStream::new(self.graph, label, upstream, move |run| f(node.rdd(run)?, &inner, run))
     }
 }
@@ -190,6 +192,7 @@ impl<'g, T: Send + 'static> DStream<'g, T> {
     }
 
     /// Creates an unnamed stream whose `Rdd` is a function of this stream's `Rdd`.
+    #[track_caller]
     pub(crate) fn apply<U: Send + 'static>(
         self,
         operator: &str,

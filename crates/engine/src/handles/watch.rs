@@ -42,7 +42,7 @@ impl Running {
         either!(&self.0, handle => handle.graph())
     }
 
-    /// Returns all metrics of this context in the Prometheus text format, for a page of your own. docs/metrics.md
+    /// Returns all metrics of this context in the Prometheus text format, for a page of your own. docs/reference/metrics.md
     /// explains them. The console has the same page at `/metrics`.
     ///
     /// ```

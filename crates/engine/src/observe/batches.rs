@@ -126,6 +126,7 @@ impl Observer {
                 name: name.clone(),
                 busy: *busy,
                 records,
+                results: reported.results.iter().find(|(function, _)| function == name).map(|(_, results)| *results),
                 unmatched_records: reported
                     .unmatched
                     .iter()
@@ -165,6 +166,7 @@ impl Observer {
                 name,
                 busy,
                 records: 0,
+                results: None,
                 unmatched_records: None,
                 late_records: 0,
                 late_by_pacing: 0,
@@ -182,6 +184,7 @@ impl Observer {
                 Some(known) => {
                     known.busy += operator.busy;
                     known.records += operator.records;
+                    known.results = known.results.into_iter().chain(operator.results).reduce(|a, b| a + b);
                     known.unmatched_records = operator.unmatched_records.or(known.unmatched_records);
                     known.late_records += operator.late_records;
                     known.late_by_pacing += operator.late_by_pacing;

@@ -10,7 +10,7 @@ use super::listen::{Bus, CheckpointInfo, RecoveryInfo};
 use super::metrics::{Gauges, OperatorState};
 use super::status::{ContextState, Status, Upkeep};
 use crate::protocol::machine::Machine;
-use crate::storage::history::{Entry, History};
+use crate::storage::history::{End, Entry, History};
 use crate::storage::status_file::{Note, Noted};
 use millpond_connector::error::{Error, ErrorKind};
 use millpond_connector::log::BatchPlan;
@@ -73,7 +73,7 @@ impl Reporting {
         machine: &Machine,
         state_bytes: u64,
         missed_batches: u64,
-        crash_cost: Duration,
+        (crash_cost, uncommitted): (Duration, (u64, u64)),
         now_ms: u64,
     ) {
         self.status.update(|shown| {
@@ -81,7 +81,7 @@ impl Reporting {
             if machine.outage_failures() == 0 && shown.away.take().is_some() {
                 shown.stuck = None;
             }
-            shown.progress.missed_batches = missed_batches;
+            (shown.progress.missed_batches, shown.uncommitted) = (missed_batches, uncommitted);
             shown.progress.snapshot = machine.snapshot;
             shown.progress.committed = machine.committed;
             shown.progress.planned = machine.planned;
@@ -114,6 +114,7 @@ impl Reporting {
         self.status.update(|shown| {
             shown.ready = true;
             shown.stuck = None;
+            *shown.source_at_work.waits().reason() = None;
             shown.progress.records += records;
         });
     }
@@ -172,6 +173,7 @@ impl Reporting {
         self.observer.committed(batch, now_ms);
         self.status.update(|shown| {
             shown.progress.batches += plans.max(1);
+            *shown.sink_at_work.waits().reason() = None;
         });
     }
 
@@ -190,8 +192,10 @@ impl Reporting {
     }
 
     /// Reports the start of the process. `directory` has the list of earlier ones.
-    pub(crate) fn started(&mut self, directory: Option<&Path>, start: Entry) {
+    pub(crate) fn started(&mut self, directory: Option<&Path>, mut start: Entry) {
         self.history = directory.map(History::open).unwrap_or_default();
+        start.why = self.history.reason_to_start().unwrap_or(start.why);
+        start.end = End::Open;
         self.status.update(|shown| shown.progress.recovery_ms = start.took_ms);
         self.remember(start);
     }
@@ -201,8 +205,14 @@ impl Reporting {
         self.status.update(|shown| shown.starts = self.history.entries().to_vec());
     }
 
-    /// Reports a recovery inside the process that began at `start_ms`.
-    pub(crate) fn recovered(&mut self, committed: BatchTime, start_ms: u64, replayed_batches: u64, now_ms: u64) {
+    /// Reports a recovery inside the process that began at `start_ms`. One that has found records to leave out is no trouble.
+    pub(crate) fn recovered(
+        &mut self,
+        committed: BatchTime,
+        [start_ms, now_ms]: [u64; 2],
+        replayed_batches: u64,
+        has_found: bool,
+    ) {
         let reason = self.failure.as_ref().map_or("a graceful stop had no time for its batch".into(), Error::to_string);
         let took_ms = now_ms.saturating_sub(start_ms);
         self.status.update(|shown| shown.progress.recoveries += 1);
@@ -213,8 +223,15 @@ impl Reporting {
             shown.away.as_ref().or(shown.postponed.as_ref().map(|(_, why)| why)).map(|(_, since_ms)| *since_ms)
         };
         let newest = self.history.entries().first().filter(|newest| newest.recovered);
-        if away_since_ms.zip(newest).is_none_or(|(since_ms, newest)| newest.at_ms < since_ms) {
-            self.remember(Entry { at_ms: start_ms, took_ms, recovered: true, replayed_batches, why });
+        if !has_found && away_since_ms.zip(newest).is_none_or(|(since_ms, newest)| newest.at_ms < since_ms) {
+            self.remember(Entry {
+                at_ms: start_ms,
+                took_ms,
+                recovered: true,
+                replayed_batches,
+                why,
+                end: End::Unknown,
+            });
         }
         let took = Duration::from_millis(took_ms);
         self.observer.recovered(committed, RecoveryInfo { start_ms, took, replayed_batches, reason }, now_ms);
@@ -258,7 +275,9 @@ impl Reporting {
         self.stop_failure.take()
     }
 
-    pub(crate) fn close_listeners(&self) {
+    /// Notes how the process has ended, while it still has its directory.
+    pub(crate) fn close(&mut self, failure: Option<&Error>) {
+        self.history.end(failure.map_or(End::Stopped, |error| End::Failed(headline(&error.to_string()))));
         self.bus.close();
     }
 

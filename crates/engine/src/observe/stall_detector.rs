@@ -8,6 +8,7 @@ use crossbeam_channel::{RecvTimeoutError, Sender};
 use millpond_connector::error::{Error, ErrorKind, Result};
 use millpond_connector::printable;
 
+use super::at_work::AtWork;
 use super::status::{ContextState, Status, StatusSnapshot};
 use crate::compute::exec::OVERDUE;
 
@@ -43,8 +44,16 @@ impl StatusSnapshot {
             _ => (first.clone(), *since_ms),
         });
         let stuck = outage.or_else(|| self.stuck.as_ref().or(postponed).cloned());
-        let sink = self.sink_at_work.now().filter(|(_, age)| age.as_millis() > slow_ms.into());
-        let call = sink.map(|(sink, age)| (format!("sink `{sink}`"), age)).or_else(|| self.overdue_call(self.overdue));
+        // A call that repeats its attempts says why, unless that is part of an outage.
+        let slow = |kind: &str, at_work: &AtWork| {
+            let (name, age) = at_work.now().filter(|(_, age)| age.as_millis() > slow_ms.into())?;
+            let reason =
+                at_work.waits().reason().clone().filter(|_| stuck.is_none()).map(|reason| format!(": {reason}"));
+            (kind == "sink" || reason.is_some())
+                .then(|| (format!("{kind} `{name}`{}", reason.unwrap_or_default()), age))
+        };
+        let call = slow("sink", &self.sink_at_work).or_else(|| slow("source", &self.source_at_work));
+        let call = call.or_else(|| self.overdue_call(self.overdue));
         let since = |(what, age): (String, Duration)| (what, now_ms.saturating_sub(age.as_millis() as u64));
         let mut waits = Vec::from_iter(stuck.into_iter().chain(call.map(since)));
         // An effect or an upload that has failed for days must not hide what holds up all batches.

@@ -59,6 +59,20 @@ pub struct Progress {
 /// Maximum number of checkpoints that are remembered.
 const KEPT_CHECKPOINTS: usize = 120;
 
+/// Maximum number of dead letters that are remembered.
+const KEPT_LETTERS: usize = 50;
+
+/// A record that was left out because it fails.
+#[derive(Clone, Debug)]
+#[cfg_attr(not(feature = "console"), expect(dead_code, reason = "only the console shows them"))]
+pub(crate) struct Letter {
+    pub(crate) batch: BatchTime,
+    /// The source or sink that has left it out.
+    pub(crate) part: String,
+    pub(crate) origin: String,
+    pub(crate) reason: String,
+}
+
 #[derive(Debug)]
 pub(crate) struct StatusSnapshot {
     pub(crate) state: ContextState,
@@ -103,6 +117,12 @@ pub(crate) struct StatusSnapshot {
     pub(crate) passed_over: Vec<(Arc<str>, PassedOver)>,
     /// The operators whose timers wait for input that is away, with what that is and since when.
     pub(crate) held_timers: Vec<(Arc<str>, String, u64)>,
+    /// The number of batches that are planned and not committed, and that of their records.
+    pub(crate) uncommitted: (u64, u64),
+    /// The newest records that were left out because they fail, the newest first.
+    pub(crate) letters: VecDeque<Letter>,
+    /// Set when the context has ended, before its callers learn of it.
+    pub(crate) has_ended: bool,
     /// The sink that is at work.
     pub(crate) sink_at_work: AtWork,
     pub(crate) source_at_work: AtWork,
@@ -148,6 +168,9 @@ impl Default for StatusSnapshot {
             stored: Vec::new(),
             behind: Vec::new(),
             passed_over: Vec::new(),
+            uncommitted: (0, 0),
+            letters: VecDeque::new(),
+            has_ended: false,
             sink_at_work: AtWork::default(),
             source_at_work: AtWork::default(),
             away: None,
@@ -194,12 +217,13 @@ impl Status {
 
     /// Publishes the end of the context, with the error that stopped it, if any.
     pub(crate) fn stopped(&self, failure: Option<Error>) {
-        // First, so that it is gone when callers see the end.
-        drop(self.companion.lock().unwrap_or_else(PoisonError::into_inner).take());
         self.update(|shown| {
-            shown.state = ContextState::Stopped;
+            shown.has_ended = true;
             shown.failure = failure.as_ref().map(|error| (error.kind(), error.to_string()));
         });
+        // The console shows the error, and is gone when callers see the end.
+        drop(self.companion.lock().unwrap_or_else(PoisonError::into_inner).take());
+        self.update(|shown| shown.state = ContextState::Stopped);
         let waiters = std::mem::take(&mut self.read().end_waiters);
         waiters.complete(failure.as_ref());
     }
@@ -237,6 +261,11 @@ impl StatusSnapshot {
             self.checkpoints.pop_front();
         }
         self.checkpoints.push_back(checkpoint);
+    }
+
+    pub(crate) fn left_out(&mut self, letter: Letter) {
+        self.letters.truncate(KEPT_LETTERS - 1);
+        self.letters.push_front(letter);
     }
 
     /// Returns the error that stopped the context.

@@ -33,7 +33,7 @@ impl<'g, T: Send + 'static> DStream<'g, T> {
     ///
     /// - The checkpoint stores the description. If it has changed while batches must be replayed, the start is refused
     ///   with both descriptions. It should therefore contain the parameters that affect the output.
-    /// - Messages and listeners show the name: a panic below is reported for `top-words.transform.top_by`.
+    /// - Messages and the console show the name.
     ///
     /// The name must be unique in the graph, and so must those of stateful operators inside. Derive them from this one:
     /// `format!("{name}.counts")`.
@@ -53,6 +53,7 @@ impl<'g, T: Send + 'static> DStream<'g, T> {
     pub fn named(mut self, name: &str, description: &str) -> DStream<'g, T> {
         self.graph.check_description(name, description);
         let name = self.graph.name(name, "operator", description, &self.upstream);
+        self.graph.reach(&name, &mut self.lineage.position);
         self.upstream = vec![name.clone()];
         self.label = name;
         // What must directly follow a source or a stateful operator refers to its label.

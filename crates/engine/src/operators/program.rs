@@ -10,6 +10,7 @@ use millpond_connector::remedy::FOR_EACH;
 use super::calls::dropped::DroppedAnswers;
 use super::calls::{AfterCommit, CallBook};
 use super::replacements::Replacements;
+use super::shuffle::earlier::Earlier;
 use super::shuffle::inbox::Inbox;
 use super::shuffle::receive::Shuffles;
 use super::sources::repeated::Repeated;
@@ -78,8 +79,7 @@ pub(crate) struct TableParts {
 pub(crate) struct ShuffleParts {
     /// The reading ends of the shuffles.
     pub(crate) inboxes: Vec<Arc<Inbox>>,
-    /// The names that renamed shuffles keep, by those that programs have given them since.
-    pub(crate) first_names: BTreeMap<String, String>,
+    pub(crate) earlier: Earlier,
     pub(crate) receiver: Option<Arc<Shuffles>>,
     /// The largest number of shuffles on the way of a record.
     pub(crate) hops: usize,
@@ -119,6 +119,8 @@ impl Program {
         let operators = graph.with_program(|program| program.state.operators.clone());
         let problems = operators.iter().filter_map(|operator| operator.stored_types()?.problem(operator.name()));
         problems.for_each(|problem| graph.fail(problem));
+        let owners = graph.with_parts(|parts| std::mem::take(&mut parts.step_names.owners));
+        let _ = graph.watch().owners.set(owners);
         let finished = graph.finish();
         // Even after an error, because operators hold the graph that holds them.
         let mut program = graph.with_program(std::mem::take);

@@ -1,4 +1,4 @@
-//! The engine's section of a checkpoint's manifest. See "The engine's section" in docs/formats.md.
+//! The engine's section of a checkpoint's manifest. See "The engine's section" in crates/engine/FORMAT.md.
 
 use std::collections::BTreeMap;
 

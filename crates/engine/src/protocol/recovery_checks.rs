@@ -60,7 +60,8 @@ impl Stored<'_> {
         if cursor.deployment != manifest.deployment {
             return refuse(format!(
                 "sink `{sink}` has committed batch {} for another directory than {directory}: application `{}` ran before in a \
-                 directory that is not this one. Restore that directory, or start with a new application id and a new directory",
+                 directory that is not this one. Restore that directory, or start with a new application id and a new directory. \
+                 If you are restoring a savepoint, call take_over_sink(\"{sink}\")",
                 cursor.batch, manifest.application
             ));
         }

@@ -11,6 +11,7 @@ use super::manifest::Manifest;
 use super::settings::Settings;
 use crate::graph::fingerprint::{Fingerprint, keys_have_moved, of_view};
 use crate::operators::program::Program;
+use crate::operators::shuffle::earlier::Earlier;
 use crate::operators::shuffle::inbox::Inbox;
 use millpond_connector::codec::Shaped;
 use millpond_connector::error::{Error, ErrorKind, Result};
@@ -43,7 +44,7 @@ impl Routes {
             keys: shuffles()
                 .filter_map(|name| Some((name.clone(), parts.graph.key_shape(name)?.text().into())))
                 .collect(),
-            first_names: parts.shuffles.first_names.clone(),
+            first_names: parts.shuffles.earlier.first_names.clone(),
             steps: parts.graph.steps.around.clone(),
             step_changes: 0,
             by_key: Some(parts.graph.homes.keys().cloned().collect()),
@@ -82,6 +83,13 @@ impl Routes {
 
     pub(crate) fn encode(&self) -> Vec<u8> {
         serde_json::to_vec(self).expect("all keys are texts")
+    }
+
+    /// Returns what a description must know about the views of these routes.
+    pub(crate) fn of_views(&self, settings: &Settings) -> Earlier {
+        let mut earlier = Earlier::default();
+        earlier.add_shuffles(self.shuffles.iter().chain(self.first_names.keys()), &settings.renamed);
+        earlier
     }
 
     pub(crate) fn first_name<'a>(&'a self, shuffle: &'a str) -> &'a str {

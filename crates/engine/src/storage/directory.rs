@@ -12,6 +12,7 @@
 //! note           the committed batch, for users; nothing depends on it
 //! ```
 
+use super::staged::staged_batches;
 use std::fs::{Permissions, set_permissions};
 use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
@@ -52,7 +53,7 @@ pub(crate) const CACHE: &str = "cache";
 /// Empty state on which a changed program is tried.
 pub(crate) const TRIAL: &str = "trial";
 /// Prefix of the directory of a sink. The sink's name follows, which may be `..`.
-const SINK: &str = "sink-";
+pub(super) const SINK: &str = "sink-";
 
 /// Address of the console of the process that uses the directory.
 pub(crate) const CONSOLE: &str = "console";
@@ -122,7 +123,11 @@ impl Directory {
                 directory.options.partitions = partitions_of(snapshot.manifest().partitions as usize, settings, &what)?;
                 // A cluster task falls back to its uploads.
                 directory.snapshots.set_unverified(settings.verify_in_background && storage.is_none());
-                Manifest::decode(snapshot.meta())?
+                let manifest = Manifest::decode(snapshot.meta())?;
+                if let (Some(savepoint), None) = (&settings.savepoint, storage) {
+                    savepoint::check_origin(savepoint, &directory.name(), &manifest)?;
+                }
+                manifest
             }
             None => {
                 directory.check_no_log()?;
@@ -168,20 +173,10 @@ impl Directory {
     /// Returns whether a sink's directory has committed output that only this sink can deliver.
     pub(crate) fn has_staged_output(&self, sink: &str) -> Result<bool> {
         let path = self.sink_path(sink);
-        let look = || {
-            if !path.try_exists()? {
-                return Ok(false);
-            }
-            path.read_dir()?.try_fold(false, |found, entry| {
-                let entry = entry?;
-                let is_batch =
-                    entry.file_name().as_encoded_bytes().starts_with(b"batch-") && entry.file_type()?.is_dir();
-                std::io::Result::Ok(found || is_batch && entry.path().read_dir()?.next().is_some())
-            })
-        };
-        look().map_err(|error| {
+        let batches = staged_batches(&path).map_err(|error| {
             Error::new(ErrorKind::Restart, format!("cannot read {}", path.display())).with_source(error)
-        })
+        })?;
+        Ok(!batches.is_empty())
     }
 
     pub(crate) fn partitions(&self) -> usize {
@@ -380,8 +375,10 @@ pub(super) fn check_backend(stored: &millpond_state::Manifest, settings: &Settin
             "build Millpond with its feature `rocksdb`".to_owned()
         }
         Some(written) => {
-            let backend =
-                setting("state_backend", Term(&format!("StateBackend::{written:?}"), &format!("\"{written}\"")));
+            let backend = setting(
+                "state_backend",
+                Term(&format!("StateBackend::{written:?}"), &format!("\"{written}\"").to_lowercase()),
+            );
             format!("{THEN_CALL} {backend} {ON_THE_BUILDER}")
         }
     };

@@ -205,15 +205,15 @@ pub(crate) fn check_types(
 }
 
 /// Returns whether a checkpoint has records of the program in the inbox of a shuffle, which it calls `shuffle`. Only its rows can tell
-/// these from watermarks, so it is fetched if it may have both.
+/// these from watermarks, so it is fetched if it has any.
 pub(crate) fn holds_records(
     (files, checkpoint): (&Checkpoints, &Stored),
     (shuffle, inbox): (&str, &Inbox),
     directory: &Path,
 ) -> Result<bool> {
     let (name, scratch) = (format!("{shuffle}{INHERITED}"), scratch_in(directory));
-    // One row is the ledger.
-    if !checkpoint.manifest.operators.iter().any(|stored| stored.name == name && stored.keys > 1) {
+    // A single row may be the ledger, or records that a rescale has left there.
+    if !checkpoint.manifest.operators.iter().any(|stored| stored.name == name && stored.keys > 0) {
         return Ok(false);
     }
     let held = files.reader(checkpoint, &scratch).and_then(|reader| Inbox::stored(&reader, &name));

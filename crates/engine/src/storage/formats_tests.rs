@@ -1,4 +1,4 @@
-//! Checks that the bytes documented in docs/formats.md match the code. If a layout changes, add a new version, keep
+//! Checks that the bytes documented in crates/engine/FORMAT.md match the code. If a layout changes, add a new version, keep
 //! reading the old one, and add an example to the page.
 
 #[path = "../../../../tests/formats_page.rs"]

@@ -25,7 +25,23 @@ pub(crate) struct Entry {
     pub(crate) replayed_batches: u64,
     /// Why it was necessary. It has no content of records.
     pub(crate) why: String,
+    #[serde(default)]
+    pub(crate) end: End,
 }
+
+/// How the process of a start has ended.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub(crate) enum End {
+    #[default]
+    Unknown,
+    /// It runs, or was killed.
+    Open,
+    Stopped,
+    Failed(String),
+}
+
+pub(crate) const AFTER_CRASH: &str = "a start after the process had ended without a graceful stop";
 
 /// The entries of a directory, the newest first.
 #[derive(Debug, Default)]
@@ -46,6 +62,25 @@ impl History {
     pub(crate) fn add(&mut self, entry: Entry) {
         self.entries.insert(0, entry);
         self.entries.truncate(KEPT);
+        self.write();
+    }
+
+    /// Notes the end of this process.
+    pub(crate) fn end(&mut self, end: End) {
+        self.entries.iter_mut().find(|entry| !entry.recovered).into_iter().for_each(|start| start.end = end.clone());
+        self.write();
+    }
+
+    /// Returns why a start is necessary, if the process before has not stopped by itself. The log cannot tell that of an idle one.
+    pub(crate) fn reason_to_start(&self) -> Option<String> {
+        match &self.entries.iter().find(|entry| !entry.recovered)?.end {
+            End::Open => Some(AFTER_CRASH.into()),
+            End::Failed(error) => Some(format!("a start after an error: {error}")),
+            End::Unknown | End::Stopped => None,
+        }
+    }
+
+    fn write(&self) {
         let Some(path) = &self.path else { return };
         let new = path.with_file_name(NEW);
         let json = serde_json::to_vec(&self.entries).map_err(std::io::Error::from);
@@ -64,7 +99,14 @@ mod tests {
     use super::*;
 
     fn entry(at_ms: u64) -> Entry {
-        Entry { at_ms, took_ms: 5, recovered: at_ms.is_multiple_of(2), replayed_batches: 3, why: "a \"reason\"".into() }
+        Entry {
+            at_ms,
+            took_ms: 5,
+            recovered: at_ms.is_multiple_of(2),
+            replayed_batches: 3,
+            why: "a \"reason\"".into(),
+            end: End::Open,
+        }
     }
 
     #[test]

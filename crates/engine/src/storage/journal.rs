@@ -9,7 +9,7 @@ use millpond_state::SnapshotStore;
 use super::directory::Directory;
 use super::plans::{LogState, Logged, Plans, withdrawal};
 use super::stored_names::{Absent, Names};
-use crate::graph::fingerprint::Fingerprint;
+use crate::graph::fingerprint::{Fingerprint, TABLE};
 use crate::operators::program::Program;
 use crate::protocol::legacy::inherited::Traces;
 use crate::protocol::manifest::Manifest;
@@ -100,14 +100,18 @@ impl Journal {
             !parts.will_copy(source, table, manifest.positions_of(source).map_or(&[], Vec::as_slice))
         };
         let late = parts.graph.fingerprint.late_tables(&manifest.fingerprint, Routes::of(parts).shuffles).find(is_late);
-        if let Some((table, source)) = late.filter(|_| !parts.graph.accepts_change()) {
-            return Err(Error::configuration(format!(
-                "the new table `{table}` would lack the rows that `{source}` has read already. If it only has a new name, call \
-                 renamed(old_name, new_name). Otherwise give it a source with a new name, or accept that for this start: accept_changed_program() {ON_THE_BUILDER}"
-            )));
+        if let Some((table, source)) = late {
+            let (earlier, now) = (&manifest.fingerprint, &parts.graph.fingerprint);
+            let is_gone = |name: &&String| earlier.kind_of(name) == Some(TABLE) && !now.0.contains_key(*name);
+            let old = earlier.0.keys().find(is_gone).map_or("old_name".into(), |old| format!("\"{old}\""));
+            parts.graph.refuse_change(
+                &format!("the new table `{table}` would lack the rows that `{source}` has read already"),
+                &format!("If it only has a new name, call renamed({old}, \"{table}\"). Otherwise give it a source with a new name"),
+            )?;
         }
         parts.tables.fills.iter().try_for_each(|fill| fill.compare(&manifest.fingerprint, parts))?;
         parts.compare_views(&manifest.fingerprint)?;
+        parts.graph.compare_sources(&manifest.fingerprint)?;
         parts.graph.compare_readings(&manifest.fingerprint)?;
 
         let journal = Journal {
@@ -322,7 +326,7 @@ pub(super) fn apply_program(
         if !manifest.runs.is_empty() {
             stored.check_keys(&manifest.fingerprint, &|name| names.renamed(name), parts)?;
         }
-        was_renamed |= stored.first_names != parts.shuffles.first_names;
+        was_renamed |= stored.first_names != parts.shuffles.earlier.first_names;
         let mut routes = Routes::of(parts);
         routes.step_changes = stored.step_changes + u64::from(stored.with_other_steps(parts).next().is_some());
         was_renamed |= routes.step_changes > stored.step_changes;

@@ -1,4 +1,4 @@
-//! What outlives a process. docs/formats.md has the bytes.
+//! What outlives a process. crates/engine/FORMAT.md has the bytes.
 //!
 //! A start locks the `directory` and picks its newest checkpoint. `journal` then reads the log, which has the `plans` since that
 //! checkpoint and their `results`. `fit` and `stored_names` compare the program with what is stored, before anything is changed.
@@ -23,5 +23,6 @@ pub(crate) mod refusals;
 pub(crate) mod rescale;
 pub(crate) mod results;
 pub(crate) mod savepoint;
+pub(crate) mod staged;
 pub(crate) mod status_file;
 pub(crate) mod stored_names;

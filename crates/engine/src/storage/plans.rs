@@ -22,7 +22,7 @@ const WOKEN: &str = "/woken";
 const ARRIVED: &str = "/arrived";
 const NOTE_VERSION: u8 = 1;
 
-/// Returns the entry that voids all earlier plans of batches after this one (docs/formats.md, "Entries of the log").
+/// Returns the entry that voids all earlier plans of batches after this one (crates/engine/FORMAT.md, "Entries of the log").
 pub(crate) fn withdrawal(after: BatchTime) -> LogEntry {
     note(WITHDRAWN, after)
 }

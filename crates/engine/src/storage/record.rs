@@ -1,4 +1,4 @@
-//! The records of the task log (docs/formats.md, "In a cluster").
+//! The records of the task log (crates/engine/FORMAT.md, "In a cluster").
 
 use std::cell::Cell;
 use std::collections::BTreeMap;

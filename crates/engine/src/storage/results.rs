@@ -1,4 +1,4 @@
-//! The result of a batch in the log: the rows that it has changed, and output that a sink may still need (docs/formats.md, "Results").
+//! The result of a batch in the log: the rows that it has changed, and output that a sink may still need (crates/engine/FORMAT.md, "Results").
 //!
 //! A result is a series of sections. They are cut into pieces, and the seal follows with the rest. Only a sealed result can count.
 

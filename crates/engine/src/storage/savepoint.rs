@@ -12,6 +12,7 @@ use std::sync::Arc;
 
 use millpond_state::{LocalSnapshotStore, Snapshot};
 
+use crate::protocol::manifest::Manifest;
 use millpond_connector::error::{Error, ErrorKind, Result};
 use millpond_connector::files::check_local_path;
 use millpond_wal::durable::{check_outside_applications, create_private, sync_above};
@@ -41,12 +42,27 @@ pub(crate) fn create(path: &Path) -> Result<LocalSnapshotStore> {
             }
         }
     }
-    fs::write(path.join(MARKER), FORMAT)
-        .and_then(|()| fs::File::open(path.join(MARKER))?.sync_all())
-        .and_then(|()| fs::File::open(path)?.sync_all())
-        .map_err(cannot)?;
+    mark(path).map_err(cannot)?;
     sync_above(path)?;
     super::directory::open_checkpoints(path)
+}
+
+fn mark(path: &Path) -> std::io::Result<()> {
+    fs::write(path.join(MARKER), FORMAT)?;
+    fs::File::open(path.join(MARKER))?.sync_all()?;
+    fs::File::open(path)?.sync_all()
+}
+
+/// Keeps a savepoint from being used until `wait` succeeds. If that fails, the directory is left empty.
+pub(crate) fn withhold(path: &Path, wait: impl FnOnce() -> Result<()>) -> Result<()> {
+    let cannot = |error| {
+        Error::new(ErrorKind::Retry, format!("cannot write a savepoint to {}", path.display())).with_source(error)
+    };
+    fs::remove_file(path.join(MARKER)).map_err(cannot)?;
+    match wait() {
+        Ok(()) => mark(path).map_err(cannot),
+        Err(error) => fs::remove_dir_all(path.join(CHECKPOINTS)).map_err(cannot).and(Err(error)),
+    }
 }
 
 /// Opens the checkpoint of a savepoint without changing anything.
@@ -81,4 +97,16 @@ pub(crate) fn open(path: &Path) -> Result<Snapshot> {
             format!("the savepoint in {shown} is not whole: its copying was cut off. Delete it and make another");
         Error::new(ErrorKind::Restore, what)
     })
+}
+
+/// Refuses to ignore a savepoint for a directory that a failed start has left from another one. Once a directory has run, it is
+/// newer than its savepoint, which may be gone.
+pub(crate) fn check_origin(path: &Path, directory: &str, manifest: &Manifest) -> Result<()> {
+    if !manifest.runs.is_empty() || !open(path).is_ok_and(|saved| saved.batch() != manifest.batch.as_ms()) {
+        return Ok(());
+    }
+    Err(Error::configuration(format!(
+        "an earlier start has created {directory}, and not from the savepoint in {}. Move it away to restore that savepoint",
+        path.display()
+    )))
 }

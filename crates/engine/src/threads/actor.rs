@@ -198,7 +198,7 @@ impl<M: Send + 'static> Worker<M> {
         self.runtime.receive(&answers).ok()
     }
 
-    /// Lets go of the worker without waiting for its thread, which ends after its current message.
+    /// Lets go of the worker without waiting for its thread, which ends after the messages that it has got.
     pub(crate) fn abandon(mut self) {
         self.thread = None;
     }

@@ -1,4 +1,4 @@
-//! The queries 0 to 13 of Nexmark, a benchmark about an auction site. `docs/nexmark.md` describes them.
+//! The queries 0 to 13 of Nexmark, a benchmark about an auction site. `benches/README.md` describes them.
 
 mod auctions;
 mod events;

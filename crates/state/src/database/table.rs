@@ -1,4 +1,4 @@
-//! Binary format of the in-memory database's table files (docs/formats-state.md): sorted rows between a header and a
+//! Binary format of the in-memory database's table files (crates/state/FORMAT.md): sorted rows between a header and a
 //! checksum. RocksDB has its own format.
 //!
 //! The checksum is XXH3 instead of CRC-32. Snapshots name files by their CRC-32, which is the same for all files that

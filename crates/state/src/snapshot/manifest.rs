@@ -1,4 +1,4 @@
-//! Binary format of a snapshot's manifest (docs/formats-state.md): magic, version, length, body, and a CRC-32 of
+//! Binary format of a snapshot's manifest (crates/state/FORMAT.md): magic, version, length, body, and a CRC-32 of
 //! everything. Encoded by hand, because future versions must be able to read it.
 
 use crate::error::{Error, ErrorKind, Result};
@@ -351,7 +351,7 @@ mod tests {
         assert_eq!(Manifest::decode(&incremental.encode().unwrap()).unwrap(), incremental);
     }
 
-    /// The example in docs/formats-state.md. A change here is a change of the format.
+    /// The example in crates/state/FORMAT.md. A change here is a change of the format.
     #[test]
     fn the_bytes_are_as_documented() {
         let mut expected = Vec::new();

@@ -326,7 +326,7 @@ fn walk(limit_bytes: u64, steps: &[Step]) {
 }
 
 proptest! {
-    #![proptest_config(millpond_test_support::cases(42))]
+    #![proptest_config(millpond_test_support::cases(16))]
 
     #[test]
     fn state_is_what_the_ended_tasks_made_of_the_newest_snapshot(

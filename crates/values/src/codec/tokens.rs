@@ -1,4 +1,4 @@
-//! The part of CBOR that the second codec uses. See "Values with names" in docs/formats-state.md.
+//! The part of CBOR that the second codec uses. See "Values with names" in crates/state/FORMAT.md.
 
 use std::convert::Infallible;
 use std::fmt;

@@ -1,6 +1,6 @@
 //! [`Datum`]: a value whose type is known only at run time, such as a Python object or a JSON document.
 //!
-//! A datum is its canonical bytes. `tokens` writes and reads them, and `forms` connects them to serde. docs/formats.md has the layout.
+//! A datum is its canonical bytes. `tokens` writes and reads them, and `forms` connects them to serde. crates/engine/FORMAT.md has the layout.
 
 pub(crate) mod equal;
 mod forms;

@@ -1,4 +1,4 @@
-//! Holds docs/formats-log.md and the code together: a log written by hand from the page, and the bytes that the code writes.
+//! Holds crates/wal/FORMAT.md and the code together: a log written by hand from the page, and the bytes that the code writes.
 //!
 //! Nothing here uses the crate's own encoders, and the checksum is computed from its definition.
 

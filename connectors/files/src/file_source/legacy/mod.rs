@@ -1,4 +1,4 @@
-//! What the plans and positions of earlier releases need (docs/formats.md, "Files").
+//! What the plans and positions of earlier releases need (crates/engine/FORMAT.md, "Files").
 //!
 //! - `habits` are the defaults that a source keeps from its first start on
 //! - `plan` decodes plans of versions 1 and 2

@@ -1,4 +1,4 @@
-//! Plans of versions 1 and 2, of 581ced1 and fdf0251 (docs/formats.md, "Files").
+//! Plans of versions 1 and 2, of 581ced1 and fdf0251 (crates/engine/FORMAT.md, "Files").
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;

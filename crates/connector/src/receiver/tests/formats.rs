@@ -1,4 +1,4 @@
-//! Checks that docs/formats.md shows the bytes that receivers write. If a layout change fails here, it needs a new
+//! Checks that crates/engine/FORMAT.md shows the bytes that receivers write. If a layout change fails here, it needs a new
 //! version, code that still reads the old one, and a new example on the page.
 
 use super::*;

@@ -1,4 +1,4 @@
-//! Binary format of partition positions (docs/formats.md, "Partitioned logs").
+//! Binary format of partition positions (crates/engine/FORMAT.md, "Partitioned logs").
 
 use std::sync::Arc;
 

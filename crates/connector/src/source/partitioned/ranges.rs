@@ -1,4 +1,4 @@
-//! Binary format of a plan's ranges (docs/formats.md, "Partitioned logs").
+//! Binary format of a plan's ranges (crates/engine/FORMAT.md, "Partitioned logs").
 //!
 //! A plan names each partition once, in its positions. Ranges refer to partitions by index.
 

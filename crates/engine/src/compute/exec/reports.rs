@@ -17,6 +17,8 @@ pub(crate) struct Reported {
     pub(crate) times: Vec<(Arc<str>, Duration)>,
     /// Number of records that each operator received.
     pub(crate) records: Vec<(Arc<str>, u64)>,
+    /// Number of records that each function passed on.
+    pub(crate) results: Vec<(Arc<str>, u64)>,
     /// Number of records that each inner join with a table has dropped.
     pub(crate) unmatched: Vec<(Arc<str>, u64)>,
     /// The malformed records of each source that has any.
@@ -117,6 +119,16 @@ impl TaskReports {
         std::mem::take(&mut self.lock())
     }
 
+    /// Runs a step outside of tasks. The time of the tasks that it starts counts for their own steps.
+    pub(crate) fn measure<R>(&self, step: &Arc<str>, work: impl FnOnce() -> R) -> R {
+        let of_tasks = || self.lock().times.iter().map(|(_, time)| *time).sum::<Duration>();
+        let (began, before) = (Instant::now(), of_tasks());
+        let result = work();
+        let own = (began.elapsed() + before).saturating_sub(of_tasks());
+        add(&mut self.lock().times, step, own);
+        result
+    }
+
     /// Notes that the next batch of a plan begins.
     pub(crate) fn drop_kept(&self) {
         self.lock().kept_bytes = 0;
@@ -155,6 +167,7 @@ pub(super) struct TaskReport {
     of_batch: Arc<TaskReports>,
     times: Vec<(Arc<str>, Duration)>,
     records: Vec<(Arc<str>, u64)>,
+    results: Vec<(Arc<str>, u64)>,
     unmatched: Vec<(Arc<str>, u64)>,
     malformed: Vec<Malformed>,
     event_time: Option<EventTime>,
@@ -168,6 +181,7 @@ impl TaskReport {
             of_batch: of_batch.clone(),
             times: Vec::new(),
             records: Vec::new(),
+            results: Vec::new(),
             unmatched: Vec::new(),
             malformed: Vec::new(),
             event_time: None,
@@ -189,6 +203,10 @@ impl TaskReport {
         add(&mut self.records, operator, records);
     }
 
+    pub(super) fn passed_on(&mut self, function: &Arc<str>, results: u64) {
+        add(&mut self.results, function, results);
+    }
+
     pub(super) fn unmatched(&mut self, operator: &Arc<str>, records: u64) {
         add(&mut self.unmatched, operator, records);
     }
@@ -207,6 +225,7 @@ impl TaskReport {
         self.times.into_iter().for_each(|(operator, time)| add(&mut all.times, &operator, time));
         if counts {
             self.records.into_iter().for_each(|(operator, records)| add(&mut all.records, &operator, records));
+            self.results.into_iter().for_each(|(function, results)| add(&mut all.results, &function, results));
             self.unmatched.into_iter().for_each(|(operator, records)| add(&mut all.unmatched, &operator, records));
             all.malformed.extend(self.malformed);
             all.kept_bytes += self.kept_bytes;

@@ -8,7 +8,8 @@ use std::sync::{Arc, LazyLock};
 use super::accumulator;
 use super::blame::KEY_CHARS;
 use super::reports::{EventTime, TaskReport, TaskReports};
-use super::watch::{Watch, Whereabouts, lock};
+use super::stopwatch::Stopwatch;
+use super::watch::{Watch, lock};
 use crate::compute::rdd::Skipped;
 use millpond_connector::Legacy;
 use millpond_connector::error::{Error, Result};
@@ -35,9 +36,7 @@ pub(crate) struct Task {
     /// This one and those before it.
     pub(crate) attempts: u32,
     pub(crate) legacy: Arc<Legacy>,
-    /// The operator whose function is running, for error messages.
-    operator: Arc<Whereabouts>,
-    report: RefCell<Option<TaskReport>>,
+    stopwatch: Rc<Stopwatch>,
     effects: RefCell<Vec<Box<dyn Effect>>>,
     /// Set by the first attempt to finish, if several can run at the same time.
     claim: Option<Arc<AtomicBool>>,
@@ -64,8 +63,7 @@ impl Task {
             partition,
             attempts: 1,
             legacy: Legacy::none().clone(),
-            operator: Arc::default(),
-            report: RefCell::new(None),
+            stopwatch: Rc::default(),
             effects: RefCell::new(Vec::new()),
             claim: None,
             claimed: Cell::new(false),
@@ -83,9 +81,9 @@ impl Task {
 
     /// Measures how long each operator runs.
     pub(crate) fn with_reports(self, reports: &Arc<TaskReports>) -> Self {
-        reports.watch.add(&self.operator);
-        let (report, legacy) = (RefCell::new(Some(TaskReport::start(reports))), reports.inherited.of_batch());
-        Task { report, legacy, reports: Some(reports.clone()), ..self }
+        reports.watch.add(&self.stopwatch.step);
+        self.stopwatch.report.replace(Some(TaskReport::start(reports)));
+        Task { legacy: reports.inherited.of_batch(), reports: Some(reports.clone()), ..self }
     }
 
     /// Returns whether this attempt counts. Call this before any external effect that is not staged. After it has
@@ -105,27 +103,29 @@ impl Task {
 
     /// Records the operator whose function runs next. Called once per chunk.
     pub(crate) fn enter(&self, operator: &Arc<str>) {
-        // The next place that can fail ends an interrupted task.
-        let _ = self.watch().go_on();
-        let mut current = lock(&self.operator);
-        match &*current {
-            Some(current) if Arc::ptr_eq(current, operator) => {}
-            _ => {
-                if let Some(report) = &mut *self.report.borrow_mut() {
-                    report.lap(current.as_ref());
-                }
-                Incidents::enter(operator);
-                *current = Some(operator.clone());
-            }
-        }
+        self.enter_with(operator, 0);
     }
 
     /// Like [`enter`](Task::enter), for a function that gets this many records.
     pub(crate) fn enter_with(&self, operator: &Arc<str>, records: usize) {
-        self.enter(operator);
-        if let Some(report) = &mut *self.report.borrow_mut() {
-            report.received(operator, records as u64);
+        // The next place that can fail ends an interrupted task.
+        let _ = self.watch().go_on();
+        match self.owner_of(operator) {
+            Some(owner) => self.stopwatch.enter(owner, 0),
+            None => self.stopwatch.enter(operator, records),
         }
+    }
+
+    /// Reports how many records a function has passed on.
+    pub(crate) fn count_results(&self, label: &Arc<str>, results: usize) {
+        let step = self.watch().owners.get().and_then(|owners| owners.of_results(label));
+        if let Some((step, report)) = step.zip(self.stopwatch.report.borrow_mut().as_mut()) {
+            report.passed_on(step, results as u64);
+        }
+    }
+
+    fn owner_of(&self, helper: &Arc<str>) -> Option<&Arc<str>> {
+        self.watch().owners.get()?.of(helper)
     }
 
     /// Reports records that are collected in memory, so that later batches can take less input.
@@ -134,29 +134,29 @@ impl Task {
     }
 
     fn keeps_bytes(&self, bytes: usize) {
-        if let Some(report) = &mut *self.report.borrow_mut() {
+        if let Some(report) = &mut *self.stopwatch.report.borrow_mut() {
             report.kept_bytes += bytes as u64;
         }
     }
 
     /// Reports malformed records of a source. `example` is where one of them was read.
     pub(crate) fn malformed(&self, source: &Arc<str>, records: u64, example: &str) {
-        if let Some(report) = &mut *self.report.borrow_mut() {
+        if let Some(report) = &mut *self.stopwatch.report.borrow_mut() {
             report.malformed(source, records, example);
         }
     }
 
     /// Reports how far event time is in an operator.
     pub(crate) fn event_time(&self, event_time: EventTime) {
-        if let Some(report) = &mut *self.report.borrow_mut() {
+        if let Some(report) = &mut *self.stopwatch.report.borrow_mut() {
             report.event_time(event_time);
         }
     }
 
     /// Reports the records that a join has dropped, because their keys have no row.
     pub(crate) fn unmatched(&self, operator: &Arc<str>, records: u64) {
-        if let Some(report) = &mut *self.report.borrow_mut() {
-            report.unmatched(operator, records);
+        if let Some(report) = &mut *self.stopwatch.report.borrow_mut() {
+            report.unmatched(self.owner_of(operator).unwrap_or(operator), records);
         }
     }
 
@@ -180,7 +180,8 @@ impl Task {
     pub(crate) fn attempt(self, work: impl FnOnce(&Task) -> Result<()>) -> Result<bool, Failed> {
         let incidents = self.reports.as_ref().map_or_else(Incidents::here, |reports| reports.incidents());
         let ((outcome, noted), added) = accumulator::stage(|| {
-            incidents.watch(|| guard::call(Place::Task, || self.watch().go_on().and_then(|()| work(&self)))?)
+            let call = || guard::call(Place::Task, || self.watch().go_on().and_then(|()| work(&self)))?;
+            incidents.watch(|| self.stopwatch.during(call))
         });
         let (effects, key) = (self.effects.take(), super::blame::take_key());
         let lost = match outcome {
@@ -201,9 +202,9 @@ impl Task {
             Ok(())
         });
         let ended = ended.and_then(|ended| ended);
-        if let Some(mut report) = self.report.take() {
+        if let Some(mut report) = self.stopwatch.report.take() {
             // Applying the effects belongs to the last operator, which has staged most of them.
-            report.lap(lock(&self.operator).as_ref());
+            report.lap(lock(&self.stopwatch.step).as_ref());
             report.finish(counts);
         }
         let has_left_half = ended.is_err();
@@ -211,7 +212,7 @@ impl Task {
             Ok(()) => Ok(counts),
             Err(_) if lost && !has_left_half => Ok(false),
             Err(error) => {
-                let operator = lock(&self.operator).take();
+                let operator = lock(&self.stopwatch.step).take();
                 let is_shown = self
                     .reports
                     .as_ref()

@@ -2,9 +2,10 @@
 
 use std::ops::Deref;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
+use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError, Weak};
 use std::time::{Duration, Instant};
 
+use super::Owners;
 use millpond_connector::error::{Error, ErrorKind, Result};
 use millpond_connector::guard;
 use millpond_connector::source::server_waits::ServerWaits;
@@ -24,6 +25,7 @@ pub(crate) struct Watch {
     batch: Mutex<Option<Watched>>,
     /// Those of the sources that the batch reads. Each is a sign of life.
     pub(crate) server_waits: ServerWaits,
+    pub(crate) owners: OnceLock<Owners>,
 }
 
 #[derive(Debug)]

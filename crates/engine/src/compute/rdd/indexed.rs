@@ -134,7 +134,7 @@ where
     fn compute(&self, partition: usize, task: &Task, out: &mut Out<'_, B>) -> Result<()> {
         let mut own = (self.begin)(partition);
         self.parent.op.compute(partition, task, &mut |chunk| {
-            task.enter_with(&self.label, chunk.len());
+            task.enter(&self.label);
             (self.each_chunk)(&mut own, chunk, out)
         })
     }

@@ -136,20 +136,34 @@ impl<T> std::fmt::Debug for Rdd<'_, T> {
 #[derive(Clone)]
 pub(crate) struct Env {
     shared: Arc<RddEnv>,
-    /// The stream's operator whose function received the `Rdd`. Messages name it before the `Rdd`'s own operators.
-    function_of: Option<Arc<str>>,
+    labels: Labels,
+}
+
+/// How messages name the operators on an `Rdd`.
+#[derive(Clone)]
+enum Labels {
+    Own,
+    /// After the stream's operator whose function has received the `Rdd`.
+    Below(Arc<str>),
+    /// By the stream's operator that they implement.
+    Fixed(Arc<str>),
 }
 
 impl Env {
     /// Returns the environment of an `Rdd` that a function of the stream's operator `label` receives.
     pub(crate) fn function_of(self, label: &Arc<str>) -> Env {
-        Env { function_of: Some(label.clone()), ..self }
+        Env { labels: Labels::Below(label.clone()), ..self }
+    }
+
+    /// Returns the environment of the `Rdd`s that implement the stream's operator `label`.
+    pub(crate) fn part_of(self, label: &Arc<str>) -> Env {
+        Env { labels: Labels::Fixed(label.clone()), ..self }
     }
 }
 
 impl From<Arc<RddEnv>> for Env {
     fn from(shared: Arc<RddEnv>) -> Self {
-        Env { shared, function_of: None }
+        Env { shared, labels: Labels::Own }
     }
 }
 
@@ -297,7 +311,7 @@ pub(crate) type AnyRdd = Rdd<'static, Untyped>;
 
 impl AnyRdd {
     fn of_any(env: Env, op: Box<dyn AnyCompute>) -> Self {
-        let is_counted = env.function_of.is_some() && env.executor.has_accumulators;
+        let is_counted = matches!(env.labels, Labels::Below(_)) && env.executor.has_accumulators;
         Rdd {
             op: Op(if is_counted { counted::Counted::wrap(op) } else { op.into() }, PhantomData),
             env,
@@ -329,12 +343,13 @@ impl<'b, T: Send + 'static> Rdd<'b, T> {
         Rdd::of_any(env.into(), Box::new(Erased(op, PhantomData))).cast()
     }
 
-    /// Returns the label of an operator on this `Rdd`, for messages: `map`, or `clicks.transform.map` in a function of a
+    /// Returns the label of an operator on this `Rdd`, for messages: `map`, or `transform at src/main.rs:9.map` in a function of a
     /// stream's operator.
     pub(crate) fn label(&self, operator: &str) -> Arc<str> {
-        match &self.env.function_of {
-            Some(function_of) => format!("{function_of}.{operator}").into(),
-            None => operator.into(),
+        match &self.env.labels {
+            Labels::Own => operator.into(),
+            Labels::Below(function) => format!("{function}.{operator}").into(),
+            Labels::Fixed(label) => label.clone(),
         }
     }
 

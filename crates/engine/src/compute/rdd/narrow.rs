@@ -57,11 +57,17 @@ impl AnyCompute for Narrow {
     }
 
     fn compute_any(&self, partition: usize, task: &Task, out: &mut AnyOut<'_>) -> Result<()> {
-        self.parent.op.compute_any(partition, task, &mut |records, chunk| {
+        let mut results = 0;
+        let outcome = self.parent.op.compute_any(partition, task, &mut |records, chunk| {
             task.enter_with(&self.label, records);
             task.watch().go_on()?;
-            (self.each_chunk)(chunk, task, out)
-        })
+            (self.each_chunk)(chunk, task, &mut |records, chunk| {
+                results += records;
+                out(records, chunk)
+            })
+        });
+        task.count_results(&self.label, results);
+        outcome
     }
 
     fn is_idle(&self, partition: usize) -> bool {

@@ -1,6 +1,7 @@
 //! The console of a running context: starts its server, and gives it what the engine knows.
 
-mod problems;
+mod heard;
+mod stages;
 mod watched;
 
 use std::fmt;
@@ -9,10 +10,11 @@ use std::sync::Arc;
 
 use millpond_console::{Access, Console, Request, Response, Server};
 
-use self::problems::Problems;
+use self::heard::Heard;
 use self::watched::Watched;
 use super::builder::Builder;
 use super::running::RunningContext;
+use crate::graph::parts::GraphParts;
 use crate::protocol::settings::Settings;
 use crate::storage::directory::CONSOLE;
 use millpond_connector::error::{Error, Result};
@@ -55,10 +57,11 @@ impl ConsoleSettings {
     ///
     /// # Errors
     /// Fails if the program's address cannot be used. One from the environment must not keep a service from starting.
-    pub(crate) fn serve(self, running: &RunningContext, settings: &Settings) -> Result<()> {
-        let problems = Problems::new(running.clock.clone());
-        running.listen(problems.clone())?;
-        let console = self.console(|access| Console::new(Arc::new(Watched::new(running, settings, problems)), access));
+    pub(crate) fn serve(self, running: &RunningContext, parts: &GraphParts, settings: &Settings) -> Result<()> {
+        let heard = Heard::new(running.clock.clone());
+        running.listen(heard.clone())?;
+        let watched = Watched::new(running, stages::stages(parts), settings, heard);
+        let console = self.console(|access| Console::new(Arc::new(watched), access));
         if let Some(server) = self.listen(running.console.get_or_init(|| console).clone(), settings)? {
             running.status.update(|shown| shown.console_address = Some(server.address()));
             running.status.keep_until_stopped(Box::new(server));

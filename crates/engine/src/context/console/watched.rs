@@ -2,22 +2,22 @@
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
+use std::time::Instant;
 
 use millpond_console::{
-    Application, Batch, Busy, Checkpoint, Cursors, EventTime, Memory, NotableKey, Partition, PassedOverFiles, Phase,
-    Role, ShownIncident, Stage, Start, StateOfOperator, Status, Wait,
+    Application, Batch, Busy, Checkpoint, Cursors, DeadLetter, EventTime, Memory, NotableKey, Partition,
+    PassedOverFiles, Phase, ShownIncident, Stage, Start, StateOfOperator, Status, Wait,
 };
 
-use super::Problems;
+use super::{Heard, stages};
 use crate::context::running::RunningContext;
-use crate::graph::part_info::PartInfo;
 use crate::observe::listen::{BatchInfo, OperatorInfo, ProgressTracker};
 use crate::observe::metrics::Metrics;
 use crate::observe::status;
-use crate::observe::status::{ContextState, Progress, StatusSnapshot};
+use crate::observe::status::{ContextState, Letter, Progress, StatusSnapshot};
 use crate::protocol::settings::Settings;
 use millpond_connector::clock::Clock;
-use millpond_connector::incidents::Counted;
+use millpond_connector::incidents::{Counted, Incident};
 use millpond_connector::source::{PassedOver, without_record};
 
 /// Number of batches on the page.
@@ -33,7 +33,6 @@ pub(super) struct Watched {
     directory: Option<PathBuf>,
     batch_interval_ms: u64,
     memory_limit_bytes: u64,
-    threads: usize,
     shows_keys: bool,
     started_ms: u64,
     stages: Vec<Stage>,
@@ -41,40 +40,29 @@ pub(super) struct Watched {
     batches: ProgressTracker,
     metrics: Arc<Metrics>,
     clock: Arc<dyn Clock>,
-    problems: Problems,
-}
-
-fn stage(part: &PartInfo) -> Stage {
-    let role = match (part.is_source(), part.is_sink()) {
-        (true, _) => Role::Source,
-        (_, true) => Role::Sink,
-        _ => Role::Operator,
-    };
-    let upstream = part.upstream.iter().map(|name| name.to_string()).collect();
-    Stage { name: part.name.to_string(), kind: part.kind.clone(), role, upstream }
+    heard: Heard,
 }
 
 impl Watched {
-    pub(super) fn new(running: &RunningContext, settings: &Settings, problems: Problems) -> Self {
+    pub(super) fn new(running: &RunningContext, stages: Vec<Stage>, settings: &Settings, heard: Heard) -> Self {
         Watched {
             application: settings.application.clone(),
             directory: settings.directory.clone(),
             batch_interval_ms: settings.interval_ms(),
             memory_limit_bytes: settings.limits.state,
-            threads: settings.threads(),
             shows_keys: settings.shows_keys,
             started_ms: running.clock.now_ms(),
-            stages: running.graph().iter().map(stage).collect(),
+            stages,
             status: running.status.clone(),
             batches: running.bus.progress().clone(),
             metrics: running.metrics.clone(),
             clock: running.clock.clone(),
-            problems,
+            heard,
         }
     }
 
-    fn batch(&self, info: &BatchInfo) -> Batch {
-        let busy: Vec<Busy> = info.operators.iter().map(|operator| self.busy(operator)).collect();
+    fn batch(info: &BatchInfo) -> Batch {
+        let busy: Vec<Busy> = info.operators.iter().map(busy).collect();
         let [waited_ms, computed_ms, committed_in_ms] = info.phases_ms();
         Batch {
             time_ms: info.time.as_ms(),
@@ -91,13 +79,30 @@ impl Watched {
         }
     }
 
-    /// Operators run on all threads at once, a sink on its own.
-    fn busy(&self, operator: &OperatorInfo) -> Busy {
-        let is_sink = self.stages.iter().any(|stage| stage.role == Role::Sink && *stage.name == *operator.name);
-        let threads = if is_sink { 1 } else { self.threads };
-        let busy_ms = operator.busy.as_secs_f64() * 1000.0 / threads as f64;
-        Busy { name: operator.name.to_string(), busy_ms: (busy_ms * 10.0).round() / 10.0, records: operator.records }
+    fn notable_keys(&self, shown: &StatusSnapshot) -> Vec<NotableKey> {
+        let key = |found: &millpond_state::NotableKey| NotableKey {
+            operator: found.operator.clone(),
+            key: if self.shows_keys { found.key.clone() } else { "(not shown)".into() },
+            amount: found.amount,
+            unit: format!("{:?}", found.measure).to_lowercase(),
+        };
+        shown.stored.iter().flat_map(|state| &state.notable).map(key).collect()
     }
+
+    fn event_times(&self, incidents: &[Counted]) -> Vec<EventTime> {
+        let counted = |time: EventTime| {
+            let drops =
+                incidents.iter().any(|noted| noted.kind == Incident::LateRecords && noted.place == time.operator);
+            let recently_dropped = if drops { time.recently_dropped } else { 0 };
+            EventTime { late_records: self.metrics.late_records(&time.operator), recently_dropped, ..time }
+        };
+        self.heard.event_times().into_iter().map(counted).collect()
+    }
+}
+
+fn busy(operator: &OperatorInfo) -> Busy {
+    let busy_ms = (operator.busy.as_secs_f64() * 10_000.0).round() / 10.0;
+    Busy { name: operator.name.to_string(), busy_ms, records: operator.records }
 }
 
 impl Application for Watched {
@@ -105,8 +110,11 @@ impl Application for Watched {
         let now_ms = self.clock.now_ms();
         // Before the lock is taken, because the driver needs it after every step.
         let newest = self.batches.newest_completed(BATCHES);
-        let batches = newest.iter().map(|batch| self.batch(batch)).collect();
-        let mut problems = self.problems.newest();
+        let batches = newest.iter().map(Watched::batch).collect();
+        let (mut problems, incidents) = (self.heard.problems(), self.metrics.incidents.counted());
+        let (stages, drops) =
+            (stages::with_totals(&self.stages, &self.metrics), stages::drops(&self.metrics, &incidents));
+        let event_times = self.event_times(&incidents);
         let shown = self.status.read();
         let [now_ms, started_ms] = [now_ms, self.started_ms].map(|ms| ms.saturating_add_signed(shown.offset_ms));
         for ms in problems.iter_mut().flat_map(|problem| [&mut problem.first_ms, &mut problem.last_ms]) {
@@ -115,7 +123,8 @@ impl Application for Watched {
         let Progress { snapshot, committed, planned, .. } = shown.progress;
         let waits = shown.waits(self.batch_interval_ms.max(SLOW_SINK_MS), now_ms).into_iter();
         let waits = waits.map(|(what, since_ms)| ("".into(), what, since_ms)).chain(shown.held_timers.iter().cloned());
-        Status {
+        let letters = shown.letters.clone();
+        let status = Status {
             application: self.application.clone(),
             phase: phase(&shown),
             now_ms,
@@ -130,57 +139,38 @@ impl Application for Watched {
             },
             missed_batches: shown.progress.missed_batches,
             crash_cost_ms: shown.progress.crash_cost_ms,
-            stages: self.stages.clone(),
+            uncommitted_batches: shown.uncommitted.0,
+            uncommitted_records: shown.uncommitted.1,
+            worst_delay_ms: self.heard.worst_delay_ms(now_ms),
+            running: shown.signals.watch.look(Instant::now()).map(|seen| seen.operator.to_string()),
+            hang: shown.hang(Instant::now()),
+            lead_ms: shown.lead_ms,
+            stages,
+            drops,
+            dead_letters: Vec::new(),
+            incidents: incidents.into_iter().map(incident).collect(),
+            passed_over: shown.passed_over.iter().map(passed_over).collect(),
+            notable_keys: self.notable_keys(&shown),
             batches,
             checkpoints: checkpoints(&shown),
             partitions: partitions(&shown),
             state: state(&shown),
-            event_times: event_times(&newest),
+            event_times,
             memory: Memory { used_bytes: shown.progress.state_bytes, limit_bytes: self.memory_limit_bytes },
             waits: waits.map(|(stage, what, since_ms)| Wait { stage: stage.to_string(), what, since_ms }).collect(),
             problems,
             starts: starts(&shown),
             failure: shown.error().map(|error| without_record(&error.to_string())),
-        }
-    }
-
-    fn passed_over(&self) -> Vec<PassedOverFiles> {
-        let files = |(source, files): &(Arc<str>, PassedOver)| PassedOverFiles {
-            source: source.to_string(),
-            count: files.count,
-            examples: files.examples.iter().map(|(name, reason)| (name.clone(), without_record(reason))).collect(),
-            incidents: files.incidents,
         };
-        self.status.read().passed_over.iter().map(files).collect()
-    }
-
-    fn notable_keys(&self) -> Vec<NotableKey> {
-        let shown = |found: &millpond_state::NotableKey| NotableKey {
-            operator: found.operator.clone(),
-            key: if self.shows_keys { found.key.clone() } else { "(not shown)".into() },
-            amount: found.amount,
-            unit: format!("{:?}", found.measure).to_lowercase(),
+        drop(shown);
+        let destinations = stages::destinations(&status.stages);
+        let letter = |Letter { batch, part, origin, reason }| DeadLetter {
+            at_ms: batch.as_ms(),
+            origin,
+            stage: status.stage_in(&reason).map_or(part, String::from),
+            destinations: destinations.clone(),
         };
-        self.status.read().stored.iter().flat_map(|state| &state.notable).map(shown).collect()
-    }
-
-    fn incidents(&self) -> Vec<ShownIncident> {
-        let shown = |Counted { kind, place, count, detail }| ShownIncident {
-            name: kind.name().into(),
-            place,
-            count,
-            detail,
-            remedy: kind.remedy().into(),
-        };
-        self.metrics.incidents.counted().into_iter().map(shown).collect()
-    }
-
-    fn hang(&self) -> Option<String> {
-        self.status.read().hang(std::time::Instant::now())
-    }
-
-    fn lead_ms(&self) -> Option<u64> {
-        self.status.read().lead_ms
+        Status { dead_letters: letters.into_iter().map(letter).collect(), ..status }
     }
 
     fn metrics(&self) -> String {
@@ -192,8 +182,22 @@ impl Application for Watched {
     }
 }
 
+fn passed_over((source, files): &(Arc<str>, PassedOver)) -> PassedOverFiles {
+    PassedOverFiles {
+        source: source.to_string(),
+        count: files.count,
+        examples: files.examples.iter().map(|(name, reason)| (name.clone(), without_record(reason))).collect(),
+        incidents: files.incidents,
+    }
+}
+
+fn incident(Counted { kind, place, count, detail }: Counted) -> ShownIncident {
+    ShownIncident { name: kind.name().into(), place, count, detail, remedy: kind.remedy().into() }
+}
+
 fn phase(shown: &StatusSnapshot) -> Phase {
     match shown.state {
+        _ if shown.has_ended => Phase::Stopped,
         ContextState::Initialized => Phase::Starting,
         ContextState::Active if shown.stopping => Phase::Stopping,
         ContextState::Active => Phase::Running,
@@ -231,25 +235,6 @@ fn state(shown: &StatusSnapshot) -> Vec<StateOfOperator> {
         disk_bytes: Some(state.disk_bytes),
     };
     shown.stored.iter().map(state).collect()
-}
-
-/// Returns how far event time is. Batches without any task of an operator say nothing about it.
-fn event_times(batches: &[BatchInfo]) -> Vec<EventTime> {
-    let mut event_times: Vec<EventTime> = Vec::new();
-    let operators = batches.iter().rev().flat_map(|batch| &batch.operators);
-    for operator in operators.filter(|operator| operator.watermark_ms.is_some() || operator.held_back_by.is_some()) {
-        match event_times.iter_mut().find(|known| *known.operator == *operator.name) {
-            Some(known) => known.late_records += operator.late_records,
-            None => event_times.push(EventTime {
-                operator: operator.name.to_string(),
-                watermark_ms: operator.watermark_ms,
-                held_back_by: operator.held_back_by.as_deref().unwrap_or_default().to_owned(),
-                late_records: operator.late_records,
-            }),
-        }
-    }
-    event_times.sort_by(|one, other| one.operator.cmp(&other.operator));
-    event_times
 }
 
 /// Returns the newest starts and recoveries, those of earlier processes included.

@@ -48,14 +48,15 @@ impl InputInfo {
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct OperatorInfo {
-    /// Name of the operator or the sink. That of an operator without a name begins with the next name before it:
-    /// `lines.flat_map`.
+    /// Name of the operator or the sink. One without a name has the place of its call: `flat_map at src/main.rs:12`.
     pub name: Arc<str>,
     /// For an operator, how long its functions ran, summed over all threads. For a sink, how long it took to write and
     /// commit the output.
     pub busy: Duration,
     /// Number of records that it received.
     pub records: u64,
+    /// For a function such as that of `map` or `filter`, the number of records that it passed on.
+    pub results: Option<u64>,
     /// For `join_table`, the number of records that it has dropped because their keys have no row.
     pub unmatched_records: Option<u64>,
     /// For an operator over event time, the number of records that came too late.

@@ -135,6 +135,9 @@ impl Metrics {
                 if is_sink { (&SINK_DURATION, &SINK_RECORDS) } else { (&OPERATOR_DURATION, &OPERATOR_RECORDS) };
             self.observe(duration, &operator.name, operator.busy.as_secs_f64());
             self.add(records, &operator.name, operator.records);
+            if let Some(results) = operator.results {
+                self.add(&OPERATOR_RESULTS, &operator.name, results);
+            }
             if let Some(unmatched) = operator.unmatched_records {
                 self.add(&UNMATCHED_RECORDS, &operator.name, unmatched);
             }

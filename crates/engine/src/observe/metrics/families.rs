@@ -1,4 +1,4 @@
-//! The table of all metrics. docs/metrics.md explains them; a test compares both.
+//! The table of all metrics. `make reference` writes docs/reference/metrics.md from it.
 
 /// What a metric is, in the terms of Prometheus.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -45,7 +45,8 @@ macro_rules! families {
 families! {
     BUILD: Gauge "millpond_build_info" "version", "Always 1. The label has the version of Millpond.";
     START: Gauge "millpond_start_time_seconds", "When the application was opened.";
-    BATCHES: Counter "millpond_batches_total" "outcome", "Completed batches: committed, or failed for good.";
+    BATCHES: Counter "millpond_batches_total" "outcome",
+        "Completed batches: committed, or failed for good. Batches that were planned together count once.";
     RECORDS: Counter "millpond_records_total" "source", "Input records of committed batches.";
     BATCH_DURATION: Histogram "millpond_batch_duration_seconds" "phase",
         "Duration of each phase of a batch: wait, compute, commit.";
@@ -55,6 +56,7 @@ families! {
     SINK_DURATION: Summary "millpond_sink_duration_seconds" "sink",
         "Time that a sink took per batch to write and commit the output.";
     OPERATOR_RECORDS: Counter "millpond_operator_records_total" "operator", "Records that an operator received.";
+    OPERATOR_RESULTS: Counter "millpond_operator_results_total" "operator", "Records that a function passed on.";
     INCIDENTS: Counter "millpond_incidents_total" "kind" "place", "Records that an operator drops by definition, and troubles outside.";
     UNMATCHED_RECORDS: Counter "millpond_unmatched_records_total" "operator",
         "Records that an inner join dropped, because they had no partner.";
@@ -69,7 +71,7 @@ families! {
     TRAILING_SECONDS: Gauge "millpond_trailing_seconds" "sink", "Age of the oldest output that a trailing sink lacks.";
     TRAILING_BYTES: Gauge "millpond_trailing_bytes" "sink", "Size of the output that a trailing sink lacks.";
     WAITING_BATCHES: Gauge "millpond_waiting_batches", "Batches that are planned and not committed.";
-    MISSED_BATCHES: Gauge "millpond_missed_batches", "Batches that are due and not committed.";
+    MISSED_BATCHES: Gauge "millpond_missed_batches", "Batches that are due and not committed. More than three are a backlog.";
     CURSORS: Gauge "millpond_cursor_timestamp_seconds" "cursor",
         "Batch time of the newest checkpoint, commit and plan.";
     CHECKPOINT_DURATION: Histogram "millpond_checkpoint_duration_seconds",

@@ -9,6 +9,8 @@ mod events;
 mod facade;
 mod families;
 mod prometheus;
+#[cfg(feature = "console")]
+mod totals;
 
 pub(crate) use prometheus::merge_pages;
 use std::collections::BTreeMap;
@@ -124,6 +126,15 @@ impl Metrics {
 
     fn has(&self, family: &'static Family, label: &str) -> bool {
         self.lock().get(family.name).is_some_and(|series| series.values.contains_key(label))
+    }
+
+    /// Returns the value of a counter, if it has this label.
+    #[cfg(feature = "console")]
+    fn count(&self, family: &'static Family, label: &str) -> Option<u64> {
+        match self.lock().get(family.name)?.values.get(label)? {
+            Value::Number(number) => Some(*number as u64),
+            Value::Distribution(_) => None,
+        }
     }
 
     /// Returns the labels that a metric has had.

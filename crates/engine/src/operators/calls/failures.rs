@@ -16,11 +16,14 @@ use crate::graph::stream::DStream;
 use crate::graph::upstream::Upstream;
 use crate::operators::state::map_with_state::State;
 
+pub(crate) const DEAD_LETTERS: &str = "dead_letters";
+
 impl<'g> Graph<'g> {
     /// Returns the input records that make a batch fail, and lets the batch go on without them. Without this call, the context stops.
     ///
     /// It covers a panic or an error of a decoder, a function or an encoder, except one of the kind `Retry`, and a record that a
-    /// transactional sink refuses before its commit. Each record comes exactly once, with its origin and the error, and changes no state.
+    /// transactional sink refuses before its commit. Each record comes exactly once, with its origin and the error.
+    /// One that fails when it arrives changes no state.
     /// If another sink has committed the batch already, the state stays, and the refused row itself comes with the next batch.
     /// A timer, a timeout, a window or a reader of a table that fails comes here in the same way, and so does all that an order leaves out.
     ///
@@ -32,7 +35,9 @@ impl<'g> Graph<'g> {
         if outside.dead_letters.set(at_most).is_err() {
             self.fail("dead_letters() is called twice. Use the first stream in both places");
         }
-        DStream::new(self.clone(), "dead_letters".into(), Upstream::default(), move |run| {
+        let mut upstream = Upstream::default();
+        self.begin_at(DEAD_LETTERS, "records that fail", &mut upstream.lineage);
+        DStream::new(self.clone(), DEAD_LETTERS.into(), upstream, move |run| {
             let occasion = outside.occasion();
             let is_due = !run.is_missed && !occasion.is_partial();
             let skipped = Skipped::all_in(&occasion.answers)?.into_iter().filter(|_| is_due);
@@ -51,6 +56,7 @@ impl<'g, T: Clone + Send + 'static, E: Clone + Send + 'static> DStream<'g, Resul
     /// # numbers.print(); others.print();
     /// # }
     /// ```
+    #[track_caller]
     pub fn split_errors(self) -> (DStream<'g, T>, DStream<'g, E>) {
         (self.clone().filter_map(Result::ok), self.filter_map(Result::err))
     }

@@ -13,7 +13,7 @@ pub(crate) mod caller;
 pub(crate) mod dropped;
 mod due;
 mod effects;
-mod failures;
+pub(crate) mod failures;
 mod feed;
 mod look_up;
 pub(crate) mod passing;

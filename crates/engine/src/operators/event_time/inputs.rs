@@ -17,7 +17,7 @@ use crate::graph::Graph;
 use crate::graph::run::BatchRun;
 use crate::operators::state::{PartitionKeys, Salts, Stateful};
 
-/// A plan that lists this name ends event time (docs/formats.md).
+/// A plan that lists this name ends event time (crates/engine/FORMAT.md).
 pub(crate) const END_CLOCK: &str = "/end";
 
 /// Returns the partitions of a source in a batch.

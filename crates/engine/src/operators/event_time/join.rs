@@ -126,6 +126,7 @@ struct Join<V, W> {
     after_ms: u64,
     /// Records of the left side without a partner are put out too.
     is_left: bool,
+    /// A record of the left side leaves with its first partner.
     is_once: bool,
     test: Option<Test<V, W>>,
 }
@@ -135,8 +136,8 @@ impl<V, W> Join<V, W> {
         Join { before_ms: ms(before), after_ms: ms(after), is_left, is_once: false, test: None }
     }
 
-    fn accepts(&self, left: &V, had_partner: bool, right: &W) -> bool {
-        !(self.is_once && had_partner) && self.test.as_ref().is_none_or(|test| test(left, right))
+    fn accepts(&self, left: &V, right: &W) -> bool {
+        self.test.as_ref().is_none_or(|test| test(left, right))
     }
 }
 
@@ -190,24 +191,33 @@ impl<V: Value, W: Value> Rules<Side<V, W>> for Join<V, W> {
                 let (until_ms, mut has_partner) = (time_ms.saturating_add(self.after_ms), false);
                 for place in right.position(time_ms.saturating_sub(self.before_ms)).. {
                     let Some((at_ms, right)) = right.get(place).filter(|(at_ms, _)| *at_ms <= until_ms) else { break };
-                    if self.accepts(&value, has_partner, right) {
+                    if self.accepts(&value, right) {
                         has_partner = true;
                         call.out.push((time_ms.max(*at_ms), (value.clone(), Some(right.clone()))));
+                        if self.is_once {
+                            return;
+                        }
                     }
                 }
                 left.add((time_ms, value, has_partner));
             }
             Side::Right(value) => {
                 let until_ms = time_ms.saturating_add(self.before_ms);
-                for place in left.position(time_ms.saturating_sub(self.after_ms)).. {
-                    let found = left.get(place).filter(|(at_ms, ..)| *at_ms <= until_ms);
-                    let Some(&(at_ms, ref partner, had_partner)) = found else { break };
-                    if self.accepts(partner, had_partner, &value) {
+                let mut place = left.position(time_ms.saturating_sub(self.after_ms));
+                while let Some(&(at_ms, ref partner, had_partner)) =
+                    left.get(place).filter(|(at_ms, ..)| *at_ms <= until_ms)
+                {
+                    if self.accepts(partner, &value) {
                         call.out.push((time_ms.max(at_ms), (partner.clone(), Some(value.clone()))));
+                        if self.is_once {
+                            left.remove(place);
+                            continue;
+                        }
                         if !had_partner && let Some((.., has_partner)) = left.get_mut(place) {
                             *has_partner = true;
                         }
                     }
+                    place += 1;
                 }
                 right.add((time_ms, value));
             }

@@ -3,6 +3,7 @@
 use millpond_connector::Legacy;
 use serde::{Deserialize, Serialize};
 
+use super::neighbours::Standing;
 use super::reading::Reading;
 use super::safeguards::{OfSource, confirm};
 use super::watermarks::{END_MS, InSilence, Watermarks};
@@ -81,7 +82,7 @@ impl Mark {
             _ => (None, 0),
         };
         let was_idle = self.slowest(settings).is_none();
-        let wrong_ms = self.advance_partitions(guards, settings, reading, interval_ms, legacy);
+        let wrong_ms = self.advance_partitions(guards, settings, reading, interval_ms, batch_ms, legacy);
         let is_idle = self.slowest(settings).is_none();
         if was_idle && !is_idle && in_silence != InSilence::KeepsPace {
             // After a pause of all partitions, the first to return must not leave the others behind.
@@ -105,8 +106,10 @@ impl Mark {
         settings: Watermarks,
         reading: &Reading,
         interval_ms: u64,
+        batch_ms: u64,
         legacy: &Legacy,
     ) -> Option<u64> {
+        let present_ms = if legacy.operators.future_steps_count { u64::MAX } else { batch_ms + settings.bound_ms };
         let (before, mut wrong_ms) = (std::mem::take(&mut self.partitions), None);
         let is_in_reach = guards.unsurveyed_ms <= UNSURVEYED_LIMIT_MS.max(interval_ms);
         guards.neighbours.retain(|name, _| reading.by_name().contains_key(name));
@@ -119,14 +122,15 @@ impl Mark {
             let counts = interval_ms > 0 || before.is_some_and(|before| before.silent_ms.is_some());
             let silent_ms = (part.is_silent() && is_in_reach && counts).then_some(pause_ms);
             let neighbours = guards.neighbours.entry(name.clone()).or_default();
+            let standing = Standing { known_ms: known_ms.unwrap_or(0), present_ms };
             let newest_ms = match silent_ms {
                 _ if legacy.operators.neighbours_are_ignored => part.times.newest_ms,
-                Some(silent_ms) => neighbours.settle(settings, known_ms.unwrap_or(0), silent_ms, legacy),
+                Some(silent_ms) => neighbours.settle(settings, standing, silent_ms, legacy),
                 None => {
                     let verdict = neighbours.judge(
                         settings,
                         &part.times,
-                        known_ms.unwrap_or(0),
+                        standing,
                         pause_ms + interval_ms,
                         part.has_more,
                         // The files of a listing come in any order, and all are read before their times count.

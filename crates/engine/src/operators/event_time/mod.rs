@@ -255,7 +255,9 @@ impl<'g, T: Send + 'static> EventStream<'g, T> {
     /// bids.map(|(_auction, cents)| cents)
     /// # }
     /// ```
+    #[track_caller]
     pub fn map<U: Send + 'static>(self, f: impl Fn(T) -> U + Send + Sync + 'static) -> EventStream<'g, U> {
+        self.records.graph.called("map");
         self.apply(|records| records.map(move |(time_ms, record)| (time_ms, f(record))))
     }
 
@@ -266,10 +268,12 @@ impl<'g, T: Send + 'static> EventStream<'g, T> {
     /// let numbers = lines.try_map(|line| line.parse::<u64>());
     /// # }
     /// ```
+    #[track_caller]
     pub fn try_map<U: Send + 'static, E: Into<BoxError>>(
         self,
         f: impl Fn(T) -> Result<U, E> + Send + Sync + 'static,
     ) -> EventStream<'g, U> {
+        self.records.graph.called("try_map");
         self.apply(|records| records.try_map(move |(time_ms, record)| f(record).map(|result| (time_ms, result))))
     }
 
@@ -282,10 +286,12 @@ impl<'g, T: Send + 'static> EventStream<'g, T> {
     /// texts.try_map_chunks(|texts| texts.iter().map(|text| text.parse::<u64>()).collect())
     /// # }
     /// ```
+    #[track_caller]
     pub fn try_map_chunks<U: Send + 'static, E: Into<BoxError>>(
         self,
         f: impl Fn(Vec<T>) -> Result<Vec<U>, E> + Send + Sync + 'static,
     ) -> EventStream<'g, U> {
+        self.records.graph.called("try_map_chunks");
         self.apply(|records| records.try_map_chunks(move |timed| super::per_batch::keyed::map_seconds(timed, &f)))
     }
 
@@ -297,10 +303,12 @@ impl<'g, T: Send + 'static> EventStream<'g, T> {
     /// bids.map_with_time(|time_ms, bid| format!("{time_ms} {bid}"))
     /// # }
     /// ```
+    #[track_caller]
     pub fn map_with_time<U: Send + 'static>(
         self,
         f: impl Fn(u64, T) -> U + Send + Sync + 'static,
     ) -> EventStream<'g, U> {
+        self.records.graph.called("map_with_time");
         self.apply(|records| records.map(move |(time_ms, record)| (time_ms, f(time_ms, record))))
     }
 
@@ -312,7 +320,9 @@ impl<'g, T: Send + 'static> EventStream<'g, T> {
     /// bids.filter(|(_auction, cents)| *cents > 100)
     /// # }
     /// ```
+    #[track_caller]
     pub fn filter(self, f: impl Fn(&T) -> bool + Send + Sync + 'static) -> EventStream<'g, T> {
+        self.records.graph.called("filter");
         self.apply(|records| records.filter(move |(_, record)| f(record)))
     }
 
@@ -324,10 +334,12 @@ impl<'g, T: Send + 'static> EventStream<'g, T> {
     /// posts.flat_map(|post| post.split(' ').map(str::to_owned).collect::<Vec<_>>())
     /// # }
     /// ```
+    #[track_caller]
     pub fn flat_map<U: Send + 'static, I: IntoIterator<Item = U>>(
         self,
         f: impl Fn(T) -> I + Send + Sync + 'static,
     ) -> EventStream<'g, U> {
+        self.records.graph.called("flat_map");
         let with_time = move |(time_ms, record)| f(record).into_iter().map(move |one| (time_ms, one));
         self.apply(|records| records.flat_map(with_time))
     }
@@ -340,10 +352,12 @@ impl<'g, T: Send + 'static> EventStream<'g, T> {
     /// words.key_by(|word| word.len())
     /// # }
     /// ```
+    #[track_caller]
     pub fn key_by<K: crate::compute::rdd::Key>(
         self,
         f: impl Fn(&T) -> K + Send + Sync + 'static,
     ) -> EventStream<'g, (K, T)> {
+        self.records.graph.called("key_by");
         self.map(move |record| (f(&record), record))
     }
 

@@ -75,6 +75,15 @@ pub(super) struct Neighbours {
     wrong_ms: Option<u64>,
 }
 
+/// Where a partition stands before a batch.
+#[derive(Clone, Copy)]
+pub(super) struct Standing {
+    /// The newest time that counts.
+    pub(super) known_ms: u64,
+    /// The newest time that a right clock can show, with the bound as its tolerance.
+    pub(super) present_ms: u64,
+}
+
 /// What the times of a batch mean for the watermark.
 #[derive(Default)]
 pub(super) struct Verdict {
@@ -92,16 +101,21 @@ impl Neighbours {
     pub(super) fn settle(
         &mut self,
         settings: Watermarks,
-        known_ms: u64,
+        standing: Standing,
         silent_ms: u64,
         legacy: &Legacy,
     ) -> Option<u64> {
-        let is_step =
-            !legacy.operators.last_time_waits_for_idle && self.is_step(settings, self.undecided_ms?, known_ms);
+        let time_ms = self.undecided_ms.filter(|time_ms| !self.leaves_the_present(*time_ms, standing))?;
+        let is_step = !legacy.operators.last_time_waits_for_idle && self.is_step(settings, time_ms, standing.known_ms);
         self.undecided_ms.take_if(|_| match settings.in_silence() {
             InSilence::KeepsPace => true,
             InSilence::StandsStill { grace_ms } => is_step || silent_ms >= grace_ms,
         })
+    }
+
+    /// Returns whether a time is in the future, although the partition's were not. Only later records or the clock can confirm it.
+    fn leaves_the_present(&self, time_ms: u64, Standing { known_ms, present_ms }: Standing) -> bool {
+        self.times.len() > HISTORY && known_ms <= present_ms && time_ms > present_ms
     }
 
     /// Returns whether a time would have counted at once, had its plan known that no record follows.
@@ -112,20 +126,20 @@ impl Neighbours {
             && self.wrong_ms <= Some(known_ms)
     }
 
-    /// Judges the times of a batch. The partition had reached `known_ms`, and was then silent for `pause_ms`. With
+    /// Judges the times of a batch. The partition was silent for `pause_ms` before it. With
     /// `trusts_runs`, a run of new times counts even if older ones follow it.
     pub(super) fn judge(
         &mut self,
         settings: Watermarks,
         new: &Times,
-        known_ms: u64,
+        standing: Standing,
         pause_ms: u64,
         has_more: bool,
         trusts_runs: bool,
     ) -> Verdict {
         let trusted = Verdict { newest_ms: new.newest_ms, wrong_ms: None };
         let Some(top_ms) = new.newest_ms.filter(|_| settings.at_most_ahead_ms < TRUSTS_ALL_MS) else { return trusted };
-        let before = self.times.len();
+        let (before, known_ms) = (self.times.len(), standing.known_ms);
         // Records that are late themselves say nothing against others.
         self.times.extend(new.last.iter().filter(|time_ms| **time_ms + settings.bound_ms >= known_ms));
         let added = self.times.len() - before;
@@ -164,7 +178,9 @@ impl Neighbours {
         }
         // A small step counts at once, unless there is a reason to wait for the next records.
         self.wrong_ms = verdict.wrong_ms.or(self.wrong_ms);
-        let is_wary = has_more || self.wrong_ms > Some(usual_ms);
+        let is_wary = has_more
+            || self.wrong_ms > Some(usual_ms)
+            || step_ms.is_some_and(|step_ms| self.leaves_the_present(step_ms, standing));
         let newest_ms = if is_wary { &mut self.undecided_ms } else { &mut verdict.newest_ms };
         *newest_ms = step_ms.max(*newest_ms);
         keep_last(&mut self.times, KEPT);

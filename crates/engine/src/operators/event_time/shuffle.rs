@@ -20,11 +20,12 @@ use super::progress::Progress;
 use super::reading::{Reading, Report};
 use crate::compute::exec::Task;
 use crate::compute::rdd::{Compute, Feed, Key, Out, Rdd};
+use crate::graph::Graph;
 use crate::graph::run::BatchRun;
 use crate::graph::scope::{Scope, task_of_key};
 use crate::graph::stream::DStream;
 use crate::operators::shuffle::inbox::Route;
-use crate::operators::shuffle::operator::{Boxed, Wire};
+use crate::operators::shuffle::operator::{Boxed, StreamRouting, Wire};
 
 /// The value of a record in the topic.
 #[derive(Serialize, Deserialize)]
@@ -199,6 +200,16 @@ impl<'g, T: Send + 'static> EventStream<'g, T> {
         let scope = self.records.scope.clone();
         add(self).apply(|records| records.in_scope(scope))
     }
+
+    /// Like [`DStream::with_whole_keys`](StreamRouting::with_whole_keys).
+    pub fn with_whole_keys(self) -> Self {
+        self.apply(StreamRouting::with_whole_keys)
+    }
+
+    /// Like [`DStream::graph`].
+    pub fn graph(&self) -> Graph<'g> {
+        self.records.graph()
+    }
 }
 
 impl<'g, K: Key, V: Send + 'static> EventStream<'g, (K, V)> {
@@ -210,7 +221,9 @@ impl<'g, K: Key, V: Send + 'static> EventStream<'g, (K, V)> {
     /// cents.map_values(|cents| cents / 100)
     /// # }
     /// ```
+    #[track_caller]
     pub fn map_values<U: Send + 'static>(self, f: impl Fn(V) -> U + Send + Sync + 'static) -> EventStream<'g, (K, U)> {
+        self.records.graph.called("map_values");
         self.map_in_scope(move |(key, value)| (key, f(value)))
     }
 }

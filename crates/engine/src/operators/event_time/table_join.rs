@@ -11,6 +11,7 @@ use serde::{Deserialize, Serialize};
 use super::logic::{CallOf, Holds, Rules};
 use super::{EventStream, Side};
 use crate::compute::rdd::{Key, Value};
+use crate::graph::fingerprint::TABLE_JOIN;
 use crate::graph::run::BatchRun;
 use crate::graph::scope::Scope;
 use crate::operators::calls::{Show, json};
@@ -151,7 +152,7 @@ impl<V: Value, R: Value> Versions<V, R> {
 }
 
 impl<V: Value, R: Value> Rules<Side<V, Version<R>>> for AtItsTime {
-    const KIND: &'static str = "event_time_table_join";
+    const KIND: &'static str = TABLE_JOIN;
     const FORGETS_ROWS: bool = false;
     type State = Versions<V, R>;
     type Output = (V, Option<R>);

@@ -17,6 +17,7 @@ impl<'g, T: Send + 'static> DStream<'g, T> {
     /// words.key_by(|word| word.len())
     /// # }
     /// ```
+    #[track_caller]
     pub fn key_by<K: Key>(self, f: impl Fn(&T) -> K + Send + Sync + 'static) -> DStream<'g, (K, T)> {
         let f = Arc::new(f);
         self.apply("key_by", move |rdd, label, _| {
@@ -26,6 +27,7 @@ impl<'g, T: Send + 'static> DStream<'g, T> {
     }
 
     /// Counts the occurrences of each record in the batch.
+    #[track_caller]
     pub fn count_by_value(self) -> DStream<'g, (T, u64)>
     where
         T: Key,
@@ -48,6 +50,7 @@ impl<'g, K: Key, V: Send + 'static> DStream<'g, (K, V)> {
     /// sales.reduce_by_key(|a, b| a + b)
     /// # }
     /// ```
+    #[track_caller]
     pub fn reduce_by_key(self, f: impl Fn(V, V) -> V + Send + Sync + 'static) -> DStream<'g, (K, V)> {
         let (f, scope) = (Arc::new(f), self.scope_of_combined("reduce_by_key"));
         let merge = self.has_plain_share().then(|| reducing::<K, _>(f.clone()));
@@ -65,6 +68,7 @@ impl<'g, K: Key, V: Send + 'static> DStream<'g, (K, V)> {
     }
 
     /// Collects all values of each key in a batch, in record order.
+    #[track_caller]
     pub fn group_by_key(self) -> DStream<'g, (K, Vec<V>)> {
         let scope = self.scope_of_combined("group_by_key");
         let append = |mut values: Vec<V>, more: Vec<V>| {
@@ -83,6 +87,7 @@ impl<'g, K: Key, V: Send + 'static> DStream<'g, (K, V)> {
     /// sales.map_values(|cents| cents as f64 / 100.0)
     /// # }
     /// ```
+    #[track_caller]
     pub fn map_values<U: Send + 'static>(self, f: impl Fn(V) -> U + Send + Sync + 'static) -> DStream<'g, (K, U)> {
         let (f, scope) = (Arc::new(f), self.scope.clone());
         let mapped = self.apply("map_values", move |rdd, label, _| {
@@ -101,10 +106,12 @@ impl<'g, K: Key, V: Send + 'static> DStream<'g, (K, V)> {
     /// texts.try_map_value_chunks(|texts| texts.iter().map(|text| text.parse::<u64>()).collect())
     /// # }
     /// ```
+    #[track_caller]
     pub fn try_map_value_chunks<U: Send + 'static, E: Into<BoxError>>(
         self,
         f: impl Fn(Vec<V>) -> Result<Vec<U>, E> + Send + Sync + 'static,
     ) -> DStream<'g, (K, U)> {
+        self.graph.called("try_map_value_chunks");
         let scope = self.scope.clone();
         self.try_map_chunks(move |pairs| map_seconds(pairs, &f)).in_scope(scope)
     }
@@ -117,6 +124,7 @@ impl<'g, K: Key, V: Send + 'static> DStream<'g, (K, V)> {
     /// posts.flat_map_values(|text| text.split_whitespace().map(str::to_owned).collect::<Vec<_>>())
     /// # }
     /// ```
+    #[track_caller]
     pub fn flat_map_values<U: Send + 'static, I: IntoIterator<Item = U>>(
         self,
         f: impl Fn(V) -> I + Send + Sync + 'static,
@@ -145,6 +153,7 @@ impl<'g, K: Key, V: Send + 'static> DStream<'g, (K, V)> {
     ///     .map_values(|(sum, n)| sum as f64 / n as f64)
     /// # }
     /// ```
+    #[track_caller]
     pub fn combine_by_key<C: Send + 'static>(
         self,
         create: impl Fn(V) -> C + Send + Sync + 'static,

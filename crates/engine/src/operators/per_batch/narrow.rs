@@ -23,6 +23,7 @@ impl<'g, T: Send + 'static> DStream<'g, T> {
     /// words.map(|word| word.to_lowercase())
     /// # }
     /// ```
+    #[track_caller]
     pub fn map<U: Send + 'static>(self, f: impl Fn(T) -> U + Send + Sync + 'static) -> DStream<'g, U> {
         self.cast().map_any("map", mapping(f)).cast()
     }
@@ -35,6 +36,7 @@ impl<'g, T: Send + 'static> DStream<'g, T> {
     /// lines.try_map(|line| line.parse::<u64>())
     /// # }
     /// ```
+    #[track_caller]
     pub fn try_map<U: Send + 'static, E: Into<BoxError>>(
         self,
         f: impl Fn(T) -> Result<U, E> + Send + Sync + 'static,
@@ -50,6 +52,7 @@ impl<'g, T: Send + 'static> DStream<'g, T> {
     /// lines.flat_map(|line| line.split_whitespace().map(str::to_owned).collect::<Vec<_>>())
     /// # }
     /// ```
+    #[track_caller]
     pub fn flat_map<U: Send + 'static, I: IntoIterator<Item = U>>(
         self,
         f: impl Fn(T) -> I + Send + Sync + 'static,
@@ -72,6 +75,7 @@ impl<'g, T: Send + 'static> DStream<'g, T> {
     /// lines.flat_map_into(|line, out| out.extend(line.split_whitespace().map(str::to_owned)))
     /// # }
     /// ```
+    #[track_caller]
     pub fn flat_map_into<U: Send + 'static>(
         self,
         f: impl Fn(T, &mut Vec<U>) + Send + Sync + 'static,
@@ -91,7 +95,9 @@ impl<'g, T: Send + 'static> DStream<'g, T> {
     /// lines.filter_map(|line| line.parse::<u64>().ok())
     /// # }
     /// ```
+    #[track_caller]
     pub fn filter_map<U: Send + 'static>(self, f: impl Fn(T) -> Option<U> + Send + Sync + 'static) -> DStream<'g, U> {
+        self.graph.called("filter_map");
         self.flat_map(f)
     }
 
@@ -103,7 +109,9 @@ impl<'g, T: Send + 'static> DStream<'g, T> {
     /// words.inspect(|word| eprintln!("{word}"))
     /// # }
     /// ```
+    #[track_caller]
     pub fn inspect(self, f: impl Fn(&T) + Send + Sync + 'static) -> DStream<'g, T> {
+        self.graph.called("inspect");
         self.with_same_records(|stream| {
             stream.map(move |record| {
                 f(&record);
@@ -120,6 +128,7 @@ impl<'g, T: Send + 'static> DStream<'g, T> {
     /// words.filter(|word| word.len() > 3)
     /// # }
     /// ```
+    #[track_caller]
     pub fn filter(self, f: impl Fn(&T) -> bool + Send + Sync + 'static) -> DStream<'g, T> {
         let f = Arc::new(f);
         let scope = self.scope.filtered();
@@ -141,6 +150,7 @@ impl<'g, T: Send + 'static> DStream<'g, T> {
     /// prices.map_partitions(|prices| std::iter::once(prices.sum()))
     /// # }
     /// ```
+    #[track_caller]
     pub fn map_partitions<U: Send + 'static, I: Iterator<Item = U>>(
         self,
         f: impl Fn(std::vec::IntoIter<T>) -> I + Send + Sync + 'static,
@@ -161,6 +171,7 @@ impl<'g, T: Send + 'static> DStream<'g, T> {
     /// words.map_partitions_with_index(|index, words| words.map(move |word| (index, word)))
     /// # }
     /// ```
+    #[track_caller]
     pub fn map_partitions_with_index<U: Send + 'static, I: Iterator<Item = U>>(
         self,
         f: impl Fn(usize, std::vec::IntoIter<T>) -> I + Send + Sync + 'static,
@@ -181,6 +192,7 @@ impl<'g, T: Send + 'static> DStream<'g, T> {
     /// lines.try_map_partitions(|lines| lines.map(|line| line.parse::<u64>()).collect::<Result<Vec<_>, _>>())
     /// # }
     /// ```
+    #[track_caller]
     pub fn try_map_partitions<U: Send + 'static, I: IntoIterator<Item = U>, E: Into<BoxError>>(
         self,
         f: impl Fn(std::vec::IntoIter<T>) -> Result<I, E> + Send + Sync + 'static,
@@ -205,6 +217,7 @@ impl<'g, T: Send + 'static> DStream<'g, T> {
     /// lines.try_map_chunks(|chunk| chunk.iter().map(|line| line.parse::<u64>()).collect())
     /// # }
     /// ```
+    #[track_caller]
     pub fn try_map_chunks<U: Send + 'static, E: Into<BoxError>>(
         self,
         f: impl Fn(Vec<T>) -> Result<Vec<U>, E> + Send + Sync + 'static,
@@ -273,6 +286,7 @@ impl<'g, T: Send + 'static> DStream<'g, T> {
     }
 
     /// The number of records of each batch: always exactly one element, 0 for an empty batch.
+    #[track_caller]
     pub fn count(self) -> DStream<'g, u64> {
         self.graph.with_parts(|parts| (parts.needs_every_batch, parts.batch_needs.sees_empty) = (true, true));
         let scope = self.scope_of_total("count");
@@ -292,6 +306,7 @@ impl<'g, T: Send + 'static> DStream<'g, T> {
     /// numbers.reduce(|a, b| a.max(b))
     /// # }
     /// ```
+    #[track_caller]
     pub fn reduce(self, f: impl Fn(T, T) -> T + Send + Sync + 'static) -> DStream<'g, T> {
         let (f, scope) = (Arc::new(pulsing(self.graph.watch(), f)), self.scope_of_total("reduce"));
         let reduced = self.apply("reduce", move |rdd, label, _| {
@@ -331,6 +346,7 @@ impl<'g, T: Send + 'static> DStream<'g, T> {
     }
 
     /// Like `try_map_chunks`, with results that come in pieces. For the Python package.
+    #[track_caller]
     pub fn try_map_pieces<U: Send + 'static, E: Into<BoxError>, I: Iterator<Item = Result<Vec<U>, E>>>(
         self,
         f: impl Fn(Vec<T>) -> I + Send + Sync + 'static,
@@ -357,6 +373,7 @@ impl<'g, T: Send + 'static> DStream<'g, T> {
 
 impl DStream<'_, Untyped> {
     /// Adds an operator that has one result for each record.
+    #[track_caller]
     fn map_any(self, operator: &str, each_chunk: Box<EachChunk>) -> Self {
         let (each_chunk, scope) = (Arc::<EachChunk>::from(each_chunk), self.scope.with_new_keys());
         self.apply(operator, move |rdd, label, _| Ok(rdd.narrow_any(label, each_chunk.clone()))).in_scope(scope)

@@ -32,6 +32,7 @@ impl<'g, T: Send + 'static> DStream<'g, T> {
     /// counts.transform(|rdd, _time| rdd.top_by(10, |(_, count)| *count))
     /// # }
     /// ```
+    #[track_caller]
     pub fn transform<U: Send + 'static>(
         self,
         f: impl for<'b> Fn(Rdd<'b, T>, BatchTime) -> Rdd<'b, U> + Send + Sync + 'static,
@@ -57,6 +58,7 @@ impl<'g, T: Send + 'static> DStream<'g, T> {
     /// clicks.transform_with(banned, |clicks, banned, _time| clicks.subtract_by_key(&banned))
     /// # }
     /// ```
+    #[track_caller]
     pub fn transform_with<U: Clone + Send + 'static, V: Send + 'static>(
         self,
         other: DStream<'g, U>,
@@ -68,11 +70,12 @@ impl<'g, T: Send + 'static> DStream<'g, T> {
         self.graph.needs_every_batch();
         let (left, right) = (self.node(), other.node());
         let label: Arc<str> = format!("{}.transform_with({})", self.label, other.label).into();
-        let upstream = self.as_stateless_upstream().and(other.as_stateless_upstream());
+        let mut upstream = self.as_stateless_upstream().and(other.as_stateless_upstream());
+        let inner = self.graph.step("transform_with", &label, &mut upstream.lineage);
         self.graph.needs_batches(&upstream.lineage);
         let scope = self.scope_of_total("transform_with").and(other.scope_of_total("transform_with"));
-        let transformed = DStream::new(self.graph, label.clone(), upstream, move |run| {
-            let (left, right) = (for_user(left.rdd(run)?, &label), for_user(right.rdd(run)?, &label));
+        let transformed = DStream::new(self.graph, label, upstream, move |run| {
+            let (left, right) = (for_user(left.rdd(run)?, &inner), for_user(right.rdd(run)?, &inner));
             let stages = [left.op.dependencies(), right.op.dependencies()].concat();
             Ok(f(left, right, run.env.batch).after(stages).within(run.env.clone()))
         });
@@ -93,6 +96,7 @@ impl<'g> Graph<'g> {
     /// })
     /// # }
     /// ```
+    #[track_caller]
     pub fn transform<T: Clone + Send + 'static, U: Send + 'static>(
         &self,
         streams: impl IntoIterator<Item = DStream<'g, T>>,
@@ -105,12 +109,13 @@ impl<'g> Graph<'g> {
         }
         let labels: Vec<&str> = streams.iter().map(|stream| &*stream.label).collect();
         let label: Arc<str> = format!("transform({})", labels.join(", ")).into();
-        let upstream = streams.iter().map(DStream::as_stateless_upstream).fold(Upstream::default(), Upstream::and);
+        let mut upstream = streams.iter().map(DStream::as_stateless_upstream).fold(Upstream::default(), Upstream::and);
+        let inner = self.step("transform", &label, &mut upstream.lineage);
         self.needs_batches(&upstream.lineage);
         let nodes: Vec<_> = streams.iter().map(DStream::node).collect();
         let scope = streams.iter().map(|stream| stream.scope_of_total("transform")).reduce(Scope::and);
-        let transformed = DStream::new(self.clone(), label.clone(), upstream, move |run| {
-            let rdds = nodes.iter().map(|node| Ok(for_user(node.rdd(run)?, &label))).collect::<Result<Vec<_>>>()?;
+        let transformed = DStream::new(self.clone(), label, upstream, move |run| {
+            let rdds = nodes.iter().map(|node| Ok(for_user(node.rdd(run)?, &inner))).collect::<Result<Vec<_>>>()?;
             let stages = rdds.iter().flat_map(|rdd| rdd.op.dependencies()).collect();
             Ok(f(rdds, run.env.batch).after(stages).within(run.env.clone()))
         });

@@ -1,4 +1,4 @@
-//! The label before each value in a shuffle, which names the task and the batch that have sent it (docs/formats.md).
+//! The label before each value in a shuffle, which names the task and the batch that have sent it (crates/engine/FORMAT.md).
 
 use millpond_connector::cluster::Shuffled;
 use millpond_connector::codec;

@@ -12,7 +12,7 @@ const RETURN_MS: u64 = 3000;
 /// The time that a commit and a fetch may take before a reader counts as lagging.
 pub(super) const LAG_MS: u64 = 1000;
 
-/// What a shuffle has received and not delivered (docs/formats-state.md).
+/// What a shuffle has received and not delivered (crates/state/FORMAT.md).
 #[derive(Debug, Default, Serialize, Deserialize)]
 pub(crate) struct Ledger {
     pub(crate) parts: BTreeMap<Sender, Part>,

@@ -1,4 +1,4 @@
-//! Moves records between the tasks of a cluster, and keeps the bounds of their batches (docs/decisions/clusters.md, "A batch arrives whole").
+//! Moves records between the tasks of a cluster, and keeps the bounds of their batches (crates/engine/DECISIONS.md, "A batch arrives whole").
 //!
 //! - `label`: the task and the batch of a shuffled record
 //! - `operator`: `shuffle` and `gather`; `inbox`: what has arrived and is not delivered yet
@@ -6,10 +6,11 @@
 //! - `receive`, `send`: the two ends of the shuffles in a batch
 //! - `empty`: which batches without input the shuffles need, and what becomes of their results in a drain
 //! - `requests`: the ids and failures of requests, which travel beside the records
-//! - `streams`: what operators declare
+//! - `streams`: what operators declare; `earlier`: what they learn of the stored program
 //!
 //! A *round* is what all tasks have sent for one batch time. Operators without state compute each round as a batch of its own.
 
+pub(crate) mod earlier;
 mod empty;
 pub(crate) mod inbox;
 pub(crate) mod label;

@@ -60,7 +60,7 @@ impl<'g, K: Key, V: Serialize + DeserializeOwned + Send + 'static> DStream<'g, (
         let Some(storage) = graph.cluster() else { return self.in_scope(Scope::WholeKeys) };
         let name = &graph.first_name(name);
         let Shuffle { sink, source } = storage.log.shuffle(name);
-        let (outgoing, merge) = (self.outgoing(storage.task.count), self.merge.clone());
+        let (outgoing, merge, retracts) = (self.outgoing(storage.task.count), self.merge.clone(), self.retracts);
         let (scope, upstream) = (self.scope_of_shuffled(), self.in_scope(Scope::Own));
         let (wire, keys) = (Wire::new(), graph.key_type::<K>(name));
         let (of_reader, sent_by) = (keys.codec(), keys.clone());
@@ -72,7 +72,8 @@ impl<'g, K: Key, V: Serialize + DeserializeOwned + Send + 'static> DStream<'g, (
         );
         let mut received = graph.add_shuffle(name, source, |_| Route::ByShard, outgoing).divisible(true);
         received.lineage.keys = Some(sent_by);
-        let pairs = received.try_map(move |record| wire.pair(&of_reader, &record.key, &record.value)).screened(name);
+        let pairs = received.try_map(move |record| wire.pair(&of_reader, &record.key, &record.value));
+        let pairs = if retracts { pairs } else { pairs.screened(name) };
         let Some(merge) = merge.filter(|_| scope != Scope::WholeKeys) else { return pairs.in_scope(scope) };
         graph.needs_batches(&pairs.lineage);
         let merged =
@@ -116,7 +117,7 @@ impl<'g, T: Serialize + DeserializeOwned + Send + 'static> DStream<'g, T> {
         encode_trailer: impl Fn(&U, BatchTime, &mut Records) -> Result<()> + Send + Sync + 'static,
     ) {
         let (name, number, _) = self.graph.add_sink(name, sink.into_sink(), &self.upstream);
-        self.graph.note_steps(&name, &self.lineage);
+        self.graph.note_steps(&name, &mut self.lineage.clone());
         let records = sink_output((name.clone(), number), self.node(), encode);
         let trailer = sink_output((name, number), trailer, encode_trailer);
         self.graph.add_output(Box::new(WithTrailer { records, trailer }));
@@ -124,12 +125,18 @@ impl<'g, T: Serialize + DeserializeOwned + Send + 'static> DStream<'g, T> {
 }
 
 /// Methods of `DStream` for extensions.
-#[easy_ext::ext(Retractions)]
-impl<'g, T: Serialize + DeserializeOwned + Send + 'static> DStream<'g, T> {
-    /// Says whether later records can take earlier ones back. If so, none becomes a dead letter in a `gather` that
-    /// directly follows.
+#[easy_ext::ext(StreamRouting)]
+impl<'g, T: Send + 'static> DStream<'g, T> {
+    /// Says whether later records can take earlier ones back. If so, none becomes a dead letter in a `shuffle` or a `gather`
+    /// that directly follows.
     pub fn retracting(self, retracts: bool) -> Self {
         DStream { retracts, ..self }
+    }
+
+    /// Says that an earlier shuffle or gather has brought the records of each key to this task, and that the next operator can take
+    /// them in any batches. It then waits for no other task.
+    pub fn with_whole_keys(self) -> Self {
+        if self.scope == Scope::Gathered { self } else { self.in_scope(Scope::WholeKeys).divisible(false) }
     }
 }
 

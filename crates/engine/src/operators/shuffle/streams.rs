@@ -1,6 +1,5 @@
 //! Adds shuffles to a graph, and learns from the operators around them which bounds of batches matter.
 
-use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use millpond_connector::cluster::Shuffled;
@@ -24,15 +23,6 @@ pub(crate) struct Outgoing {
 }
 
 impl<'g> Graph<'g> {
-    pub(crate) fn set_first_names(&self, names: &BTreeMap<String, String>) {
-        self.with_program(|parts| parts.shuffles.first_names.clone_from(names));
-    }
-
-    /// Returns the name that a shuffle has in its topic and in checkpoints.
-    pub(crate) fn first_name(&self, shuffle: &str) -> String {
-        self.with_program(|parts| parts.shuffles.first_names.get(shuffle).map_or(shuffle, String::as_str).to_owned())
-    }
-
     /// Returns the records that a shuffle brings to this task. Call it directly after adding the shuffle's sink.
     pub(crate) fn add_shuffle(
         &self,

@@ -27,7 +27,7 @@ use millpond_connector::source::{Capabilities, Division, MalformedRecord, Replay
 /// The [`Input`] of a source that waits for a table. It says nothing about the source, which is not idle. It wraps an empty input.
 pub(crate) struct Withheld(pub(crate) Input);
 
-/// The watermark of an empty plan whose source waits for a table (docs/formats.md).
+/// The watermark of an empty plan whose source waits for a table (crates/engine/FORMAT.md).
 pub(crate) const WITHHELD: Option<u64> = Some(u64::MAX - 1);
 
 fn partitions_of<T: 'static>(input: &Input) -> Option<(&[Partition<T>], Surveyed)> {
@@ -142,6 +142,8 @@ impl<'g> Graph<'g> {
         parts: fn(&BatchRun, usize) -> Result<InputParts>,
     ) -> DStream<'g, Untyped> {
         let name = self.name_source(name, source.kind(), &source.identity());
+        let place = source.describe();
+        self.with_parts(|parts| parts.step_names.diagram.places.insert(name.clone(), place));
         let Capabilities { deduplicates_for, relays_pushes, division, has_transactions } = source.capabilities();
         self.with_parts(|parts| parts.relayed.extend(relays_pushes.then_some(parts.sources.len())));
         let repeated = deduplicates_for.map(|retention| Arc::new(Repeated::new(self, &name, retention, ids)));

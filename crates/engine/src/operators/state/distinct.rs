@@ -50,9 +50,10 @@ impl<'g, T: Value> DStream<'g, T> {
         });
         let repeated = repeated.timeout(retention);
         let (all, places, label) = (records.node(), repeated.node(), repeated.label.clone());
-        let firsts = DStream::new(records.graph.clone(), label.clone(), repeated.as_upstream(), move |run| {
+        let last_pass = records.graph.helper_of(&label);
+        let firsts = DStream::new(records.graph.clone(), label, repeated.as_upstream(), move |run| {
             let repeated = Arc::new(HashSet::<(usize, usize)>::from_iter(places.rdd(run)?.collect()?));
-            Ok(all.rdd(run)?.map_partitions_with_index_labelled(&label, move |partition, records| {
+            Ok(all.rdd(run)?.map_partitions_with_index_labelled(&last_pass, move |partition, records| {
                 let repeated = repeated.clone();
                 records
                     .enumerate()

@@ -107,7 +107,7 @@ impl Search {
 mod tests {
     use super::*;
 
-    /// The rule as documented in docs/formats-state.md.
+    /// The rule as documented in crates/state/FORMAT.md.
     fn documented(row: (u64, u32), partition: usize, partitions: usize) -> Vec<u8> {
         let falls_there = |salt: &u32| {
             let mut key = Vec::new();

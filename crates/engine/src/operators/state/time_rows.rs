@@ -1,5 +1,5 @@
 //! The rows of the column family in which a keyed operator stores its times. See "What a keyed operator keeps" in
-//! docs/formats-state.md.
+//! crates/state/FORMAT.md.
 //!
 //! Checkpoints contain the names of these types. `rename` keeps the names of version 0.1, because a start refuses others.
 

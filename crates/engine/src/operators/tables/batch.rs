@@ -39,6 +39,8 @@ pub(super) type Patch<R> = fn(Option<&R>, &[u8]) -> Result<Option<R>, BoxError>;
 /// What the batches of a table share.
 pub(super) struct TableOperator<K, R> {
     pub(super) name: Arc<str>,
+    /// The label of the pass before the shuffle, which counts the edits.
+    pub(super) first_pass: Arc<str>,
     pub(super) edits: Node<Stamped<K, R>>,
     pub(super) patch: Patch<R>,
     pub(super) state: Arc<Stateful<Stored<R>>>,
@@ -56,7 +58,7 @@ impl<K: Key, R: Value> TableOperator<K, R> {
             let outdated = Arc::<Mutex<Outdated>>::default();
             let found_parts = outdated.clone();
             forms.see_stored(state.stored_key_forms());
-            let rows = self.edits.rdd(run)?.narrow(&self.name, move |chunk, out| {
+            let rows = self.edits.rdd(run)?.narrow(&self.first_pass, move |chunk, out| {
                 let mut rows = Vec::with_capacity(chunk.len());
                 for (stamp, edit) in chunk {
                     match edit {

@@ -1,4 +1,4 @@
-//! Which sources wait for a table, and how the tasks of a cluster learn that all have it (docs/decisions/clusters.md).
+//! Which sources wait for a table, and how the tasks of a cluster learn that all have it (crates/engine/DECISIONS.md).
 //!
 //! Nothing here is stored, except what `once` keeps. It only affects new plans, and each start learns it anew.
 

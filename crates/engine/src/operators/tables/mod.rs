@@ -155,6 +155,7 @@ impl<'g, K: Key, R: Value> MaterializedTable<'g, K, R> {
         graph.add_readable(WindowValues::readable(&state, |_: &K, stored| Some(stored.row.clone())));
         let operator = Arc::new(TableOperator {
             name: name.clone(),
+            first_pass: graph.helper_of(&name),
             edits: edits.node(),
             patch,
             state: state.clone(),
@@ -339,9 +340,12 @@ impl<'g, K: Key, V: Send + 'static> DStream<'g, (K, V)> {
     /// sales.join_table(&prices).map_values(|(pieces, price)| pieces * price).print();
     /// # }
     /// ```
+    #[track_caller]
     pub fn join_table<R: Value>(self, table: &MaterializedTable<'g, K, R>) -> DStream<'g, (K, (V, R))> {
         let place = table.place.label.clone();
-        let joined = self.with_rows(table, Some(place)).flat_map(|(key, (value, row))| Some((key, (value, row?))));
+        let drop_unmatched =
+            |all: DStream<'g, (K, (V, Option<R>))>| all.flat_map(|(key, (value, row))| Some((key, (value, row?))));
+        let joined = drop_unmatched(self.with_rows(table, Some(place)));
         joined.in_scope(Scope::WholeKeys)
     }
 
@@ -358,10 +362,12 @@ impl<'g, K: Key, V: Send + 'static> DStream<'g, (K, V)> {
     /// # without_price.print();
     /// # }
     /// ```
+    #[track_caller]
     pub fn left_join_table<R: Value>(self, table: &MaterializedTable<'g, K, R>) -> DStream<'g, (K, (V, Option<R>))> {
         self.with_rows(table, None)
     }
 
+    #[track_caller]
     fn with_rows<R: Value>(
         self,
         table: &MaterializedTable<'g, K, R>,
@@ -372,6 +378,7 @@ impl<'g, K: Key, V: Send + 'static> DStream<'g, (K, V)> {
     }
 
     /// Like `with_rows`, without waiting for the table.
+    #[track_caller]
     fn with_rows_now<R: Value>(
         self,
         table: &MaterializedTable<'g, K, R>,
@@ -387,9 +394,10 @@ impl<'g, K: Key, V: Send + 'static> DStream<'g, (K, V)> {
         // A later join holds back the records, and not the rows that they have found here.
         upstream.lineage.sources.clone_from(&self.lineage.sources);
         let (node, operator) = (self.node(), table.operator.clone());
-        let stream = DStream::new(self.graph, label.clone(), upstream, move |run| {
-            let records = shuffle(node.rdd(run)?, &label, Some(operator.state.key_codec()));
-            let (label, drops_at) = (label.clone(), drops_at.clone());
+        let step = self.graph.step("join_table", &label, &mut upstream.lineage);
+        let stream = DStream::new(self.graph, label, upstream, move |run| {
+            let records = shuffle(node.rdd(run)?, &step, Some(operator.state.key_codec()));
+            let (label, drops_at) = (step.clone(), drops_at.clone());
             Ok(Rdd::new(run.env.clone(), Joined { table: operator.batch(run)?, records, label, drops_at }))
         });
         stream.in_scope(Scope::WholeKeys)

@@ -1,4 +1,4 @@
-//! The rows in which a window stores its panes. See "Keys and values in RocksDB" in docs/formats-state.md.
+//! The rows in which a window stores its panes. See "Keys and values in RocksDB" in crates/state/FORMAT.md.
 
 use serde::{Deserialize, Serialize};
 

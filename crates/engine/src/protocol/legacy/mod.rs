@@ -1,4 +1,4 @@
-//! Translates what earlier releases have stored (docs/formats.md, "Earlier layouts").
+//! Translates what earlier releases have stored (crates/engine/FORMAT.md, "Earlier layouts").
 
 pub(crate) mod inherited;
 pub(crate) mod manifest;

@@ -14,6 +14,7 @@ use millpond_connector::time::BatchTime;
 use super::{Driver, Flow};
 use crate::compute::answers::Answers;
 use crate::compute::rdd::Skipped;
+use crate::observe::status::Letter;
 use crate::operators::calls::{AfterCommit, CallBook, Occasion, OpenCalls};
 use crate::operators::program::Program;
 use crate::operators::state::Readable;
@@ -186,6 +187,8 @@ impl Driver {
                     tracing::warn!(source, %batch, %error, "a request has failed, and its caller is told");
                 } else {
                     tracing::warn!(source, origin = record.origin, %batch, order, "a record is skipped");
+                    let letter = Letter { batch, part: source.clone(), origin: record.origin, reason: record.reason };
+                    self.reporting.status.update(|shown| shown.left_out(letter));
                 }
                 self.reporting.observer.metrics().skipped(source.split('/').next().unwrap_or_default());
             }

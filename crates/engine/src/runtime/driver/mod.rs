@@ -395,7 +395,10 @@ impl Driver {
 
     fn show(&mut self) {
         let missed = self.missed_batches(self.machine.committed);
-        self.reporting.show(&self.machine, self.state.memory_bytes(), missed, self.crash_cost(), self.clock.now_ms());
+        let uncommitted = self.journal.plans.after(self.machine.committed);
+        let uncommitted = uncommitted.fold((0, 0), |(batches, records), plan| (batches + 1, records + plan.records()));
+        let crash = (self.crash_cost(), uncommitted);
+        self.reporting.show(&self.machine, self.state.memory_bytes(), missed, crash, self.clock.now_ms());
         self.sample();
     }
 
@@ -445,7 +448,7 @@ impl Driver {
         outputs.close();
         journal.close();
         inputs.stop(&reporting.observer);
-        reporting.close_listeners();
+        reporting.close(failure.as_ref());
         drop(self.stall_detector);
         // Release the lock before reporting the stop, because the caller may reopen the directory immediately.
         drop(directory);

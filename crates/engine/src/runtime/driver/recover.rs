@@ -15,7 +15,7 @@ use crate::runtime::sources::SourceContext;
 use crate::runtime::task::alone::Alone;
 use crate::runtime::task::member::Member;
 use crate::storage::fit;
-use crate::storage::history::Entry;
+use crate::storage::history::{AFTER_CRASH, Entry};
 use crate::storage::journal::Journal;
 use crate::storage::status_file::Noted;
 use crate::threads::aside::beside;
@@ -202,7 +202,7 @@ impl Driver {
         self.expect_replay(self.outputs.replayed(committed))?;
         self.release(committed);
         self.calls.reset();
-        self.search()?;
+        let has_found = self.search()?;
         self.open_state()?;
         // The cursor of an aborted commit would keep a stop from naming its last checkpoint.
         if let Some(cursor) = self.outputs.recorded() {
@@ -210,7 +210,7 @@ impl Driver {
         }
         self.continue_records(snapshot);
         self.begin_replay();
-        self.reporting.recovered(committed, began_ms, replayed, self.clock.now_ms());
+        self.reporting.recovered(committed, [began_ms, self.clock.now_ms()], replayed, has_found);
         Ok(Event::Recovered { snapshot, committed })
     }
 
@@ -296,11 +296,12 @@ impl Driver {
         let why = match replayed_batches {
             _ if is_new => "the first start".into(),
             0 => "a start with no batch to compute again".into(),
-            _ => "a start after the process had ended without a graceful stop".into(),
+            _ => AFTER_CRASH.into(),
         };
         let took_ms = took.as_millis() as u64;
         let directory = self.clock.runtime.has_threads().then(|| self.state.directory.path());
-        let start = Entry { at_ms: began_ms, took_ms, recovered: false, replayed_batches, why };
+        let start =
+            Entry { at_ms: began_ms, took_ms, recovered: false, replayed_batches, why, end: Default::default() };
         self.reporting.started(directory, start);
     }
 

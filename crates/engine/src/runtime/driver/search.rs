@@ -48,11 +48,11 @@ impl Driver {
         self.journal.plans.get(batch).map(|plan| self.calls.requests_in(plan)).unwrap_or_default()
     }
 
-    /// Called in a recovery, while the state is closed.
-    pub(super) fn search(&mut self) -> Result<()> {
-        let Some(suspect @ Suspect { batch, .. }) = self.admin.suspect.take() else { return Ok(()) };
+    /// Called in a recovery, while the state is closed. Returns whether it has found records to leave out.
+    pub(super) fn search(&mut self) -> Result<bool> {
+        let Some(suspect @ Suspect { batch, .. }) = self.admin.suspect.take() else { return Ok(false) };
         if batch <= self.fixed_until() || !self.may_leave_out(batch) {
-            return Ok(());
+            return Ok(false);
         }
         let (at_most, order) = self.allowance(batch).unwrap_or_default();
         let waits = (format!("the search for the records that make batch {batch} fail"), self.clock.now_ms());
@@ -71,6 +71,7 @@ impl Driver {
         let outcome = search.run().and_then(|()| if search.found.is_empty() { Err(unseen()) } else { Ok(()) });
         let Search { mut answers, found, .. } = search;
         self.reporting.status.update(|shown| shown.stuck = None);
+        let has_found = outcome.is_ok();
         match outcome {
             Ok(()) => {
                 for skipped in found {
@@ -90,7 +91,7 @@ impl Driver {
             }
         }
         self.calls.unlogged.insert(batch, answers);
-        Ok(())
+        Ok(has_found)
     }
 
     /// Computes the first plans after S for their state alone.

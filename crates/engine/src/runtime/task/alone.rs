@@ -133,7 +133,7 @@ impl Alone {
         let uploaded = limit.map_or(Ok(()), |limit| self.upload_now(limit?));
         let committed = (is_due && uploaded.is_ok()).then(finished).flatten().unwrap_or(UNFINISHED);
         let noted = self.log.note(|record| record.committed = committed);
-        self.uploader.abandon();
+        self.speed.abandon(self.uploader);
         if is_due { uploaded.and(noted).map_err(|error| no_last_checkpoint().with_source(error)) } else { Ok(()) }
     }
 }

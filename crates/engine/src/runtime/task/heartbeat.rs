@@ -1,4 +1,4 @@
-//! The records of the member log (docs/formats.md, "In a cluster").
+//! The records of the member log (crates/engine/FORMAT.md, "In a cluster").
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io::Read;
@@ -66,6 +66,23 @@ pub(crate) struct Heartbeat {
     /// What is wrong with the tasks that it runs.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub(crate) troubles: BTreeMap<u32, String>,
+    /// Where its console listens.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) console: Option<std::net::SocketAddr>,
+    /// The worst headline of its tasks, unless all are good.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) concern: Option<Concern>,
+}
+
+/// What the console says of a task. Worse ones compare greater.
+#[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[serde(default)]
+pub(crate) struct Concern {
+    pub(crate) is_bad: bool,
+    /// For how many seconds it has been so.
+    pub(crate) seconds: u64,
+    pub(crate) task: u32,
+    pub(crate) sentence: String,
 }
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]

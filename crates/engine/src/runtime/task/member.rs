@@ -194,7 +194,7 @@ impl Member {
     /// Ends the membership, without waiting for an upload.
     pub(crate) fn close(mut self, failure: Option<ErrorKind>) {
         self.crash_loop.end(failure);
-        self.uploader.abandon();
+        self.speed.abandon(self.uploader);
     }
 
     pub(super) fn record(&self) -> TaskRecord {

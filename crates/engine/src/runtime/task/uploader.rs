@@ -2,8 +2,8 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
-use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
 use crossbeam_channel::Sender;
@@ -42,9 +42,17 @@ pub(super) struct Speed {
     pub(super) throttle: Arc<Throttle>,
     /// The task stands still until the upload has ended, so the throttle does not apply.
     pub(super) is_urgent: AtomicBool,
+    /// The context has ended, so its directory may belong to another one. Locked while an upload creates files there.
+    pub(super) is_closed: Mutex<bool>,
 }
 
 impl Speed {
+    /// Lets go of the uploader. Waits for its links in the directory, but never for the store.
+    pub(super) fn abandon(&self, uploader: Worker<Job>) {
+        *self.is_closed.lock().unwrap_or_else(PoisonError::into_inner) = true;
+        uploader.abandon();
+    }
+
     /// Uploads the newest full checkpoint at full speed. Returns the names of all that exist.
     pub(super) fn upload_now(&self, uploader: &Worker<Job>, runtime: &Runtime, limit: Duration) -> Result<Vec<String>> {
         let (done, uploaded) = crossbeam_channel::bounded(1);
@@ -154,7 +162,7 @@ impl Uploader {
         Checkpoints::new(&self.store).on(&self.runtime)
     }
 
-    /// Uploads the newest full checkpoint. Returns `None` if it is uploaded already, and still whole.
+    /// Uploads the newest full checkpoint. Returns `None` if it is uploaded already and still whole, or if the context has ended.
     fn upload(&mut self) -> Result<Option<Uploaded>> {
         let since = self.runtime.now();
         let checkpoints = self.checkpoints();
@@ -168,7 +176,10 @@ impl Uploader {
         }
         let Some(snapshot) = Snapshot::newest_full(self.snapshots.clone())? else { return Ok(None) };
         let manifest = snapshot.manifest();
-        self.link(manifest)?;
+        match *self.speed.is_closed.lock().unwrap_or_else(PoisonError::into_inner) {
+            true => return Ok(None),
+            false => self.link(manifest)?,
+        }
         let stored = self.upload_files(manifest)?;
         delete(&self.scratch)?;
         let same = self.stored.last().filter(|newest| newest.manifest == *manifest && newest.objects == stored.objects);
@@ -368,6 +379,16 @@ mod tests {
         uploader.stored.remove(1);
         uploader.retain(&names[2..]).expect("nothing is deleted");
         assert!(existing(&uploader, &names)[2], "it is named, although it could not be read");
+    }
+
+    #[test]
+    fn an_upload_that_is_still_queued_at_the_end_creates_nothing_in_the_directory() {
+        let place = tempfile::tempdir().expect("a directory");
+        let (mut uploader, _) = with_checkpoints(&place);
+        uploader.speed.abandon(Worker::start(&uploader.runtime, "uploads".into(), |_| true).expect("a thread"));
+        uploader.scratch = place.path().join("of-the-next-run/scratch");
+        assert!(uploader.upload().expect("no error").is_none());
+        assert!(!place.path().join("of-the-next-run").exists());
     }
 
     #[test]

@@ -1,4 +1,4 @@
-//! The numbered objects of a log in a store (docs/formats.md, "In a store").
+//! The numbered objects of a log in a store (crates/engine/FORMAT.md, "In a store").
 
 use std::ops::Range;
 

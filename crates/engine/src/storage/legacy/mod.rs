@@ -1,4 +1,4 @@
-//! Translates what earlier releases have logged (docs/formats.md, "Earlier layouts").
+//! Translates what earlier releases have logged (crates/engine/FORMAT.md, "Earlier layouts").
 
 pub(crate) mod answers;
 pub(crate) mod task_record;

@@ -2,7 +2,6 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
-use std::sync::PoisonError;
 
 use millpond_state::{StateReader, StateStore};
 use millpond_wal::durable::delete;
@@ -43,12 +42,12 @@ impl Predecessor {
         open: impl FnOnce(usize) -> Result<StateStore>,
     ) -> Result<(StateStore, Manifest)> {
         let (task, before) = (&storage.task, self.storage.count);
-        let divided = self.divided.as_ref().map(|divided| divided.lock().unwrap_or_else(PoisonError::into_inner));
+        let divided = self.divided.as_ref().map(|describe| describe(&parts.shuffles.earlier));
         let unfit = |error| {
             Error::configuration(format!("a single task continues several only with their program, but {error}"))
         };
         let assembled =
-            divided.as_deref().map_or(Ok(parts), |divided| divided.as_ref().map_err(unfit)).and_then(|divided| {
+            divided.as_ref().map_or(Ok(parts), |divided| divided.as_ref().map_err(unfit)).and_then(|divided| {
                 let program = NewProgram { parts, divided };
                 let old = self.sealed(storage, settings, program)?;
                 let store = open(old[0].checkpoint.manifest.partitions as usize)?;
@@ -73,7 +72,7 @@ impl Predecessor {
                 Ok((store, manifest))
             });
         delete(scratch)?;
-        assembled.map_err(|error| error.context(format!("rescale_from(\"{}\", ..)", self.application)))
+        assembled.map_err(|error| self.at(error))
     }
 }
 

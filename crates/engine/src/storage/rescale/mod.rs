@@ -25,11 +25,17 @@ use xxhash_rust::xxh3::xxh3_64;
 
 use super::checkpoints::{Checkpoints, Stored};
 use super::directory::{TRANSFER, path_of};
+use super::record::TaskHistory;
 use crate::operators::program::Program;
+use crate::operators::shuffle::earlier::Earlier;
 use crate::protocol::manifest::Manifest;
+use crate::protocol::routes::Routes;
 use crate::protocol::settings::Settings;
 use millpond_connector::cluster::{ClusterStorage, Task, TaskStorage};
 use millpond_connector::error::{Error, Result};
+
+/// Describes the program for several tasks.
+pub(crate) type Divided = Box<dyn Fn(&Earlier) -> Result<Program> + Send + Sync>;
 
 /// The application that this one continues. The tasks of a process share it.
 pub(crate) struct Predecessor {
@@ -37,8 +43,8 @@ pub(crate) struct Predecessor {
     storage: ClusterStorage,
     /// The savepoint to continue, in place of its last state.
     savepoint: Option<String>,
-    /// If a single task continues several: its program as the first of them would have it, or why that cannot be.
-    divided: Option<Mutex<Result<Program>>>,
+    /// If a single task continues several: its program as the first of them would have it.
+    divided: Option<Divided>,
     /// `None` once they are checked.
     sinks: Mutex<Option<NewSinks>>,
     /// Its tasks, once all are sealed.
@@ -75,10 +81,10 @@ impl Predecessor {
         application: &str,
         storage: ClusterStorage,
         savepoint: Option<String>,
-        divided: Option<Result<Program>>,
+        divided: Option<Divided>,
         sinks: NewSinks,
     ) -> Self {
-        let (divided, sinks) = (divided.map(Mutex::new), Mutex::new(Some(sinks)));
+        let sinks = Mutex::new(Some(sinks));
         Predecessor {
             application: application.to_owned(),
             storage,
@@ -138,6 +144,28 @@ impl Predecessor {
         self.storage.of_task(&self.application, number)
     }
 
+    /// Reads how an old task has ended. `heir` is any new one.
+    fn look(&self, number: u32, heir: &Task) -> Result<OldTask> {
+        match &self.savepoint {
+            Some(name) => saved::look(&self.storage_of(number), name, &heir.application),
+            None => seal::look(&self.storage_of(number), &heir.application),
+        }
+    }
+
+    /// Returns how the old views are placed, unless the task has begun and knows that itself.
+    pub(crate) fn earlier(&self, storage: &TaskStorage, settings: &Settings) -> Result<Earlier> {
+        if TaskHistory::read_newest(&*storage.log)?.newest.is_some() {
+            return Ok(Earlier::default());
+        }
+        let old = self.look(0, &storage.task).map_err(|error| self.at(error))?.manifest;
+        let undivided = old.fingerprint.0.keys().filter(|_| self.storage.count == 1).cloned().collect();
+        Ok(Earlier { undivided, ..Routes::stored(&old)?.of_views(settings) })
+    }
+
+    fn at(&self, error: Error) -> Error {
+        error.context(format!("rescale_from(\"{}\", ..)", self.application))
+    }
+
     /// Returns the old tasks, none of which can run again. They are sealed only if this program can continue all of them.
     fn sealed(&self, storage: &TaskStorage, settings: &Settings, program: NewProgram<'_>) -> Result<Arc<[OldTask]>> {
         let (task, scratch) = (&storage.task, path_of(settings)?.join(TRANSFER));
@@ -145,10 +173,7 @@ impl Predecessor {
         if let Some(known) = &*known {
             return Ok(known.clone());
         }
-        let look = |number| match &self.savepoint {
-            Some(name) => saved::look(&self.storage_of(number), name, &task.application),
-            None => seal::look(&self.storage_of(number), &task.application),
-        };
+        let look = |number| self.look(number, task);
         let mut old: Vec<OldTask> = (0..self.storage.count).map(look).collect::<Result<_>>()?;
         shares::check(&old, settings, program)?;
         if old.iter().any(|old| !old.is_sealed) {

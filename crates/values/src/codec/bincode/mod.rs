@@ -1,4 +1,4 @@
-//! The first codec: the format of bincode 2 in its standard configuration. docs/formats-state.md has the layout.
+//! The first codec: the format of bincode 2 in its standard configuration. crates/state/FORMAT.md has the layout.
 //!
 //! Each change of a state passes through here twice, so everything is meant to be inlined into the type's own serde code.
 

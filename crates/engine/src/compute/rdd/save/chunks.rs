@@ -1,4 +1,4 @@
-//! Checksummed chunks of values, the content of an object file. See "Object files" in docs/formats.md.
+//! Checksummed chunks of values, the content of an object file. See "Object files" in crates/engine/FORMAT.md.
 
 use millpond_connector::codec::{self, Conversion, Shape, Structure};
 use std::io::{self, Read};

@@ -61,7 +61,7 @@ impl<'b, T: Send + 'static> Rdd<'b, T> {
 
     /// Like [`save_as_text_file`](Rdd::save_as_text_file), but encodes the values in checksummed chunks. Read them back
     /// with [`BatchContext::object_file`](crate::BatchContext::object_file). The format is described in
-    /// docs/formats.md.
+    /// crates/engine/FORMAT.md.
     ///
     /// ```
     /// # use millpond::BatchContext;

@@ -114,7 +114,7 @@ mod tests {
     use super::super::staging::PartWriter;
     use super::*;
 
-    /// The example in docs/formats.md, "Object files".
+    /// The example in crates/engine/FORMAT.md, "Object files".
     const PAGE: &str = "
         4d 50 4f 42 4a 45 43 54  02 00 00 00 02 00 00 00  03 00 00 00 ce fb 4f 7c
         03 00 00 00 ff ff ff ff  17 38 64 6a  75 36 34

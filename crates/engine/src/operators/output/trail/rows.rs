@@ -1,4 +1,4 @@
-//! The stored form of a trail (docs/formats-state.md): a head, and the parcels in numbered rows.
+//! The stored form of a trail (crates/state/FORMAT.md): a head, and the parcels in numbered rows.
 
 use std::collections::BTreeMap;
 
