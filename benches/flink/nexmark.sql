@@ -17,6 +17,8 @@ CREATE VIEW auctions AS SELECT Auction.id, Auction.item_name, Auction.descriptio
 FROM events WHERE Auction IS NOT NULL;
 CREATE VIEW bids AS SELECT Bid.auction, Bid.bidder, Bid.price, Bid.channel, Bid.url, Bid.date_time AS made, Bid.extra, ts
 FROM events WHERE Bid IS NOT NULL;
+CREATE VIEW versions AS SELECT id, category, ts
+FROM (SELECT id, category, ts, ROW_NUMBER() OVER (PARTITION BY id ORDER BY ts DESC) AS place FROM auctions) WHERE place = 1;
 CREATE VIEW arrivals AS SELECT bidder, PROCTIME() AS arrived FROM bids;
 CREATE VIEW classed AS SELECT *, DATE_FORMAT(ts, 'yyyy-MM-dd') AS on_day, DATE_FORMAT(ts, 'HH:mm') AS in_minute,
     price < 10000 AS low, price BETWEEN 10000 AND 999999 AS middle, price >= 1000000 AS high
@@ -99,3 +101,19 @@ SELECT * FROM (
 ) WHERE channel_id IS NOT NULL;
 -- q22
 SELECT auction, bidder, price, channel, SPLIT_INDEX(url, '/', 3), SPLIT_INDEX(url, '/', 4), SPLIT_INDEX(url, '/', 5) FROM bids;
+-- q23
+SELECT auction, price, SUM(price) OVER (PARTITION BY auction ORDER BY ts RANGE INTERVAL '10' SECOND PRECEDING) FROM bids;
+-- q24
+SELECT auction, bidder, made FROM (SELECT *, ROW_NUMBER() OVER (PARTITION BY auction, bidder ORDER BY ts) AS place FROM bids) WHERE place = 1;
+-- q25
+SELECT auction, price, category FROM bids JOIN versions FOR SYSTEM_TIME AS OF bids.ts ON auction = id;
+-- q26
+SELECT id, category, price FROM auctions a JOIN bids b ON id = auction AND b.ts BETWEEN a.ts AND a.ts + INTERVAL '10' SECOND;
+-- q27
+SELECT id, reserve FROM auctions a LEFT JOIN bids b ON id = auction AND price >= reserve AND b.ts BETWEEN a.ts AND a.ts + INTERVAL '10' SECOND
+WHERE price IS NULL;
+-- q28
+SELECT * FROM (SELECT auction, price, ts FROM bids) MATCH_RECOGNIZE (
+    PARTITION BY auction ORDER BY ts, price MEASURES A.price AS lowest, C.price AS highest AFTER MATCH SKIP PAST LAST ROW
+    PATTERN (A B C) WITHIN INTERVAL '10' SECOND DEFINE B AS B.price > A.price, C AS C.price > B.price
+);

@@ -1,6 +1,6 @@
 //! Measures each query in each system. `benches/views` uses this file too, and adds its views.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
@@ -21,7 +21,7 @@ const IN_DBSP: [u8; 6] = [3, 4, 5, 7, 8, 9];
 #[derive(Parser)]
 struct Arguments {
     /// The queries. Without any, all of them.
-    #[arg(value_parser = clap::value_parser!(u8).range(0..=22))]
+    #[arg(value_parser = clap::value_parser!(u8).range(0..=28))]
     queries: Vec<u8>,
     /// Number of events of the measured runs. They are held in memory, which takes 400 bytes each.
     #[arg(long, default_value_t = 10_000_000)]
@@ -91,10 +91,14 @@ pub(crate) fn run(views: Option<(Describe, &[u8])>) -> Result<(), Failure> {
         run(&measured).map(|cpu_seconds| (arguments.events as f64 / cpu_seconds).round())
     };
     let mut ratios = BTreeMap::<_, Vec<f64>>::new();
-    for query in queries::all().filter(|query| arguments.queries.is_empty() || arguments.queries.contains(query)) {
+    let all = BTreeSet::from_iter(queries::all().chain(views.into_iter().flat_map(|(_, all)| all.iter().copied())));
+    for query in all.into_iter().filter(|query| arguments.queries.is_empty() || arguments.queries.contains(query)) {
         let origin = brokers.map_or(Origin::Memory { batch: events::BATCH }, Origin::Brokers);
         let ours = |describe| rate(&mut |input| pond::run(describe, query, input, origin, within));
-        let mut rates = BTreeMap::from([("rust", ours(queries::describe)?)]);
+        let mut rates = BTreeMap::new();
+        if queries::all().any(|own| own == query) {
+            rates.insert("rust", ours(queries::describe)?);
+        }
         // Flink's SQL cannot express query 6.
         if let Some(flink) = flink.as_mut().filter(|_| query != 6) {
             // The first run lets the JVM compile the query.

@@ -1,4 +1,4 @@
-//! Nexmark in Rust, beside `dbsp` or Flink. `make bench-nexmark` runs it, and `docs/nexmark.md` has the method.
+//! Nexmark in Rust, beside `dbsp` or Flink. `make bench-nexmark` runs it, and `docs/benchmarks.md` has the method.
 
 mod compare;
 mod events;

@@ -194,9 +194,48 @@ fn answer(query: u8, events: &[Event]) -> Vec<Value> {
             let id = known.get(&*b.channel).copied().or(b.url.split("&channel_id=").nth(1))?;
             Some(json!([b.auction, b.bidder, b.price, b.channel, id]))
         })),
-        _ => rows.extend(
+        22 => rows.extend(
             bids.map(|b| json!([b.auction, b.bidder, b.price, b.channel, b.url.split('/').collect::<Vec<_>>()[3..6]])),
         ),
+        _ => {
+            of_auction.into_iter().for_each(|(id, bids)| rows.extend(by_time(query, auctions.get(&id).copied(), bids)))
+        }
+    }
+    if query == 27 {
+        let sold = BTreeSet::from_iter(rows.drain(..).filter_map(|id| id.as_u64()));
+        rows.extend(auctions.values().filter(|a| !sold.contains(&(a.id as u64))).map(|a| json!([a.id, a.reserve])));
     }
     rows
+}
+
+/// Returns the rows of the queries from 23 on for the bids of one auction. For query 27, that is its id if a bid has met the reserve.
+fn by_time(query: u8, auction: Option<&Auction>, mut bids: Vec<&Bid>) -> Vec<Value> {
+    bids.sort_by_key(|b| (b.date_time, b.price));
+    let is_within = |from_ms: u64, to_ms: u64| (from_ms..=from_ms + 10_000).contains(&to_ms);
+    let pairs = bids.iter().filter_map(|b| Some((auction.filter(|a| a.date_time <= b.date_time)?, *b)));
+    let soon = pairs.clone().filter(|(a, b)| is_within(a.date_time, b.date_time));
+    match query {
+        23 => {
+            let sum = |b: &Bid| {
+                bids.iter().filter(|of| is_within(of.date_time, b.date_time)).map(|of| of.price).sum::<usize>()
+            };
+            bids.iter().map(|b| json!([b.auction, b.price, sum(b)])).collect()
+        }
+        24 => grouped(bids, |b| b.bidder)
+            .values()
+            .map(|of| json!([of[0].auction, of[0].bidder, of[0].date_time]))
+            .collect(),
+        25 => pairs.map(|(a, b)| json!([a.id, b.price, a.category])).collect(),
+        26 => soon.map(|(a, b)| json!([a.id, a.category, b.price])).collect(),
+        27 => soon.filter(|(a, b)| b.price >= a.reserve).map(|(a, _)| json!(a.id)).collect(),
+        _ => {
+            let (mut rest, mut rows) = (&bids[..], Vec::new());
+            while let [a, b, c, ..] = rest {
+                let fits = a.price < b.price && b.price < c.price && c.date_time - a.date_time < 10_000;
+                rows.extend(fits.then(|| json!([a.auction, a.price, c.price])));
+                rest = &rest[if fits { 3 } else { 1 }..];
+            }
+            rows
+        }
+    }
 }

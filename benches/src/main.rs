@@ -1,7 +1,7 @@
 //! Benchmarks of Millpond. Runs one workload and prints one JSON object on one line.
 //!
-//! `cargo run --release -p millpond-benches -- WORKLOAD [options]`. `docs/benchmarks.md` describes the workloads and
-//! contains results.
+//! `cargo run --release -p millpond-benches -- WORKLOAD [options]`. `benches/README.md` describes the workloads, and
+//! `docs/benchmarks.md` has results.
 
 mod bare;
 mod batchwise;

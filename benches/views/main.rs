@@ -1,4 +1,4 @@
-//! Nexmark in Rust and as views of SQL, beside Flink. `make bench-views` runs it, and `docs/nexmark.md` has the method.
+//! Nexmark in Rust and as views of SQL, beside Flink. `make bench-views` runs it, and `docs/benchmarks.md` has the method.
 
 #[path = "../nexmark/compare.rs"]
 mod compare;
@@ -22,6 +22,7 @@ mod pond;
 mod queries;
 #[path = "../wide/rows.rs"]
 mod rows;
+mod scaling;
 mod views;
 mod wide;
 
@@ -29,8 +30,9 @@ use compare::Input;
 use millpond_benches::Failure;
 
 fn main() -> Result<(), Failure> {
-    match std::env::args().find(|argument| ["growth", "wide"].contains(&argument.as_str())).as_deref() {
+    match std::env::args().find(|argument| ["growth", "scaling", "wide"].contains(&argument.as_str())).as_deref() {
         Some("growth") => growth::run(),
+        Some("scaling") => scaling::run(),
         Some(_) => wide::run(),
         None => compare::run(Some((views::describe, &Vec::from_iter(views::all())))),
     }

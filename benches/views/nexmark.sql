@@ -1,4 +1,5 @@
 -- Nexmark's queries as views, with the columns that ../nexmark/model.rs expects. `$name` stands for one of the first three parts.
+-- Queries 23 to 28 are Millpond's own, one for each kind of query over event time.
 
 -- classed
 select *, cast(to_timestamp_millis(date_time) as date) as on_day, date_trunc('minute', to_timestamp_millis(date_time)) as in_minute,
@@ -43,6 +44,8 @@ select on_day, to_char(in_minute, '%H:%M'), auction, bidder, price, date_time, e
 -- q11
 select bidder, count(*), cast(round(extract(epoch from window_start) * 1000) as bigint), cast(round(extract(epoch from window_end) * 1000) as bigint)
 from session(bids, date_time, interval '10 seconds') group by bidder, window_start, window_end
+-- q13
+select auction, bidder, price, date_time, value from bids join side for system_time as of batch_time() on auction % 10000 = key
 -- q14
 select case when hours between 8 and 18 then 'dayTime' when hours in (7, 19) then 'otherTime' else 'nightTime' end,
     char_length(extra) - char_length(replace(extra, 'c', '')), auction, bidder, price * 908, date_time, extra
@@ -80,3 +83,18 @@ select * from (
 ) where channel_id is not null
 -- q22
 select auction, bidder, price, channel, split_part(url, '/', 4), split_part(url, '/', 5), split_part(url, '/', 6) from bids
+-- q23
+select auction, price, sum(price) over (partition by auction order by date_time range 10000 preceding) from bids
+-- q24
+select auction, bidder, date_time from bids qualify row_number() over (partition by auction, bidder order by date_time) = 1
+-- q25
+select auction, price, category from bids join auctions for system_time as of bids.date_time on auction = key
+-- q26
+select id, category, price from auctions a join bids b on id = auction and b.date_time between a.date_time and a.date_time + 10000
+-- q27
+select id, reserve from auctions a where not exists (
+    select 1 from bids b where id = auction and price >= reserve and b.date_time between a.date_time and a.date_time + 10000)
+-- q28
+select * from bids match_recognize (
+    partition by auction order by date_time, price measures A.price as lowest, C.price as highest
+    pattern (A B C) within interval '10' second define B as B.price > A.price, C as C.price > B.price)

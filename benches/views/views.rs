@@ -2,18 +2,25 @@
 
 use millpond::event::Watermarks;
 use millpond::prelude::*;
+use millpond::source::{Queue, QueueSource};
 use millpond_sql::Views;
 use nexmark::event::Event;
-use serde::Serialize;
 use serde::de::DeserializeOwned;
+use serde::{Deserialize, Serialize};
 
 use super::output::Output;
 
 const SQL: &str = include_str!("nexmark.sql");
 
-/// Query 12 needs the clock, and 13 a function.
+/// Query 12 needs the clock.
 pub(crate) fn all() -> impl Iterator<Item = u8> {
-    (0..=22).filter(|query| ![12, 13].contains(query))
+    (0..=28).filter(|query| *query != 12)
+}
+
+#[derive(Clone, Serialize, Deserialize)]
+struct Version {
+    category: usize,
+    opened: u64,
 }
 
 fn inputs<'g>(query: u8, events: DStream<'g, Event>) -> millpond::Result<Views<'g>> {
@@ -29,10 +36,26 @@ fn inputs<'g>(query: u8, events: DStream<'g, Event>) -> millpond::Result<Views<'
     match query {
         3 => Ok(with_auctions(views)?.stream("people", events.flat_map(person))?.retain_forever("people")),
         4 | 6 | 9 | 20 => Ok(with_auctions(views)?.stream("bids", events.flat_map(bid))?.retain_forever("bids")),
-        5 | 7 | 11 => views.events("bids", timed(events).flat_map(bid)),
+        5 | 7 | 11 | 23 | 24 | 28 => views.events("bids", timed(events).flat_map(bid)),
         8 => {
             let events = timed(events);
             views.events("people", events.clone().flat_map(person))?.events("auctions", events.flat_map(auction))
+        }
+        13 => {
+            let side = Queue::new();
+            side.push(Vec::from_iter((0..10_000_u64).map(|key| (key, key.to_string()))));
+            let side = events.graph().source("side", QueueSource::one_at_a_time(&side).replayable());
+            views.table("side", &side.into_table("sides"))?.stream("bids", events.flat_map(bid))
+        }
+        25 => {
+            let versions =
+                events.clone().flat_map(auction).map(|a| (a.id, Version { category: a.category, opened: a.date_time }));
+            let versions = versions.into_table("versions").versioned(seconds(4)).valid_from(|row| row.opened);
+            views.table("auctions", &versions)?.events("bids", timed(events).flat_map(bid))
+        }
+        26 | 27 => {
+            let events = timed(events);
+            views.events("bids", events.clone().flat_map(bid))?.events("auctions", events.flat_map(auction))
         }
         _ => views.stream("bids", events.flat_map(bid)),
     }
@@ -49,11 +72,19 @@ fn run<T: Serialize + DeserializeOwned + Clone + Send + 'static>(
     Ok(())
 }
 
+fn stream<T: Serialize + DeserializeOwned + Send + 'static>(
+    views: Views<'_>,
+    sql: &str,
+    out: &Output,
+) -> millpond::Result<()> {
+    views.view::<T>("result", sql)?.stream().map(|rows| out.take(rows))
+}
+
 pub(crate) fn describe(query: u8, events: DStream<'_, Event>, _: Duration, out: &Output) {
     type N = u64;
     type S = String;
     let run = match query {
-        0 | 1 | 7 => run::<(N, N, N, N, S)>,
+        0 | 1 | 7 | 13 => run::<(N, N, N, N, S)>,
         2 | 4..=6 => run::<(N, N)>,
         3 => run::<(S, S, S, N)>,
         8 => run::<(N, S, N)>,
@@ -68,7 +99,9 @@ pub(crate) fn describe(query: u8, events: DStream<'_, Event>, _: Duration, out: 
         19 => run::<(N, N, N, N, S, S, N, S)>,
         20 => run::<(N, S, S, N, N, N, N, N, N, S, N, N, S, S, N, S)>,
         21 => run::<(N, N, N, S, S)>,
-        _ => run::<(N, N, N, S, S, S, S)>,
+        22 => run::<(N, N, N, S, S, S, S)>,
+        27 => stream::<(N, N)>,
+        _ => stream::<(N, N, N)>,
     };
     let part =
         |name: &str| SQL.split("\n-- ").find_map(|part| part.strip_prefix(&format!("{name}\n"))).unwrap_or_default();

@@ -1,5 +1,5 @@
 //! Times each operator, source and sink on a small and a large input, beside a plain loop. `make bench ONLY=wide` runs it, and then the
-//! same from SQL and Python. `docs/benchmarks.md` has the method.
+//! same from SQL and Python. `benches/README.md` has the method.
 //!
 //! usage: bench-wide [small | large] [ROW ...]
 

@@ -27,3 +27,7 @@ pub mod extend {
     pub use crate::tables::ArrowTables;
     pub use crate::views::{TableKey, ToKeys};
 }
+
+#[cfg(doctest)]
+#[doc = include_str!("../../../docs/addons/sql.md")]
+struct Book;

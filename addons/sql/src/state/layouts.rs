@@ -1,4 +1,4 @@
-//! Which tables each kind of operator has, and where their columns are in its stored rows (docs/formats-state.md).
+//! Which tables each kind of operator has, and where their columns are in its stored rows (crates/state/FORMAT.md).
 
 use millpond::extend::SavedStateRows;
 use millpond::extend::codec::{Leaf, Shape, Special, Structure, Type};

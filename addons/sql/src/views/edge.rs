@@ -8,14 +8,14 @@ use datafusion::arrow::compute::{concat_batches, take_arrays};
 use datafusion::arrow::datatypes::SchemaRef;
 use datafusion::error::Result;
 use millpond::event::EventStream;
-use millpond::{DStream, Error};
+use millpond::{DStream, Error, Graph};
 
 use super::arrays;
 use super::keys::summary::summarize;
 use super::keys::totals::Groups;
 use super::row::{Change, Row};
 use crate::engine::{external, failed};
-use millpond::extend::StreamPieces;
+use millpond::extend::{EventKeepingKeys, StreamPieces};
 
 /// Chunks are joined until they take this much memory, or have 8,192 rows.
 const JOINED_BYTES: usize = 1 << 20;
@@ -107,6 +107,13 @@ impl<'g> Edge<'g> {
             let rows = Arc::new(convert(events).map_err(external)?);
             Ok((0..rows.num_rows()).map(|at| Event(rows.clone(), at..at + 1)).collect())
         })))
+    }
+
+    pub(super) fn graph(&self) -> Graph<'g> {
+        match self {
+            Edge::Plain(chunks) => chunks.graph(),
+            Edge::Timed(events) => events.graph(),
+        }
     }
 
     /// The function must keep the order of the rows.

@@ -3,6 +3,7 @@
 use std::rc::Rc;
 
 use datafusion::arrow::datatypes::SchemaRef;
+use millpond::extend::GraphTasks;
 use millpond::{Error, Result};
 
 use super::edge::Edge;
@@ -11,7 +12,7 @@ use super::plan::columns::{Columns, Id};
 use super::plan::translate::Order;
 use super::plan::{Node, Step};
 use super::table_rows::TableRows;
-use super::view::{Explain, UntypedView};
+use super::view::{Explain, UntypedView, key_counts};
 use crate::engine::refused;
 
 /// An input of a view.
@@ -63,7 +64,11 @@ impl<'g> PlannedView<'g> {
 
     fn lower(self, must_append: bool) -> Result<UntypedView<'g>> {
         let PlannedView { name, schema, key, inputs, node, ids, order, columns, explain } = self;
-        let mut lowering = Lowering { must_append, ..Lowering::new(&name, &columns) };
+        // A single task has not counted the copies of its rows, which a table needs whose rows move between tasks.
+        let can_move = |key: &[usize]| !node.is_steady(key.iter().map(|at| ids[*at]).collect(), &columns);
+        let inherits = |part: &str| inputs.iter().any(|input| input.edge.graph().inherits_undivided(part));
+        let must_gather = inherits(&name) && !inherits(&key_counts(&name)) && key.as_deref().is_some_and(can_move);
+        let mut lowering = Lowering { must_append, must_gather, ..Lowering::new(&name, &columns) };
         for (at, Read { edge, facts, table }) in inputs.into_iter().enumerate() {
             let scans = node.count(&|step| matches!(step, Step::Scan { input, .. } if *input == at));
             lowering.tables.push(table.zip(Some(facts.clone())));
@@ -88,6 +93,7 @@ impl<'g> PlannedView<'g> {
             explanation,
             explain,
             reads_streams,
+            must_gather,
             read,
         })
     }

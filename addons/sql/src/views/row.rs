@@ -1,4 +1,4 @@
-//! The stored form of rows. Bytes compare as their values do, and equal values have equal bytes. docs/formats.md has the layout.
+//! The stored form of rows. Bytes compare as their values do, and equal values have equal bytes. crates/engine/FORMAT.md has the layout.
 
 use std::borrow::Cow;
 use std::fmt;

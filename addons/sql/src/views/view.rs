@@ -18,7 +18,7 @@ use serde::de::DeserializeOwned;
 use super::arrays;
 use super::edge::{Chunk, Edge, Split};
 use super::keys::counted;
-use super::lower::{Flow, Lowering, or_fail};
+use super::lower::{Flow, Lowering, Place, Route, or_fail};
 use super::plan::Node;
 use super::plan::columns::{Columns, Id, digest};
 use super::plan::translate::Order;
@@ -27,7 +27,7 @@ use super::row::{self, Change, Row, VERSION};
 use crate::engine::{CHUNK_ROWS, external, failed, refused};
 use crate::records::{Input, Mapping};
 use millpond::extend::DerivedTable;
-use millpond::extend::Retractions;
+use millpond::extend::GraphTasks;
 use millpond::extend::StreamPieces;
 use millpond::extend::ViewChanges;
 
@@ -164,6 +164,7 @@ pub struct UntypedView<'g> {
     pub(super) explanation: Vec<String>,
     pub(super) explain: Option<Explain<'g>>,
     pub(super) reads_streams: bool,
+    pub(super) must_gather: bool,
     pub(super) read: BTreeSet<(usize, usize)>,
 }
 
@@ -273,8 +274,9 @@ impl<'g> UntypedView<'g> {
             self.check_types()?;
             return Ok(self.defined(Some(result)).map(named(schema)).chunks().changes_of(&name));
         }
+        let route = self.route(false);
         let totals = self
-            .by_key(result, all, Vec::new())?
+            .by_key(result, &route, all, Vec::new())?
             .changes_of(&name)
             .map(|(row, changes)| (row, changes.iter().map(|change| change.1).sum()));
         Ok(Edge::of_records(totals.filter(|change| change.1 != 0), move |changes| {
@@ -303,10 +305,16 @@ impl<'g> UntypedView<'g> {
             digest(&("table", is_unique, names, [&key, &positions, &stored].map(|columns| self.meanings(columns))));
         let schema = Arc::new(schema.project(&stored).map_err(failed)?);
         self.explanation.push(format!("{name} keeps the rows of the result"));
-        let changes = self.by_key(result, key, stored)?;
-        // A new row comes after the one that it replaces.
-        let last =
-            if is_unique { changes.flat_map(|(_, changes)| row::net(changes).pop()) } else { checked(changes, &name) };
+        let can_move =
+            !self.only_appends() && !self.node.is_steady(self.ids(&key).into_iter().collect(), &self.columns);
+        let route = self.route(!is_unique || can_move);
+        let changes = self.by_key(result, &route, key, stored)?;
+        let last = if !is_unique || can_move && matches!(route, Route::Shuffle(_)) {
+            counted_by_key(changes, &name, is_unique)
+        } else {
+            // A new row comes after the one that it replaces.
+            changes.flat_map(|(_, changes)| row::net(changes).pop())
+        };
         let edits = last.try_map_chunks(move |changes| {
             let Chunk { rows, weights } = Chunk::of(&schema, &changes).map_err(failed)?;
             let rows = convert(rows.project(&written).map_err(failed)?)?.into_iter().zip(weights);
@@ -360,18 +368,40 @@ impl<'g> UntypedView<'g> {
         (format!("{}.sql-query", self.name), format!("the query {query:016x} in layout {VERSION}"))
     }
 
-    fn by_key(self, result: u64, key: Vec<usize>, row: Vec<usize>) -> Result<DStream<'g, (Row, Vec<Change>)>> {
+    /// Returns the way of the result's changes to the task that adds them up. With `must_meet`, a key can have some in several tasks.
+    fn route(&self, must_meet: bool) -> Route {
+        let (graph, gather) = (self.flow.edge.graph(), format!("{}.sql-result", self.name));
+        match self.flow.facts.place {
+            Place::First => Route::Stay,
+            _ if !graph.is_divided() => Route::Stay,
+            _ if self.must_gather || graph.has_stored_shuffle(&gather) => Route::Gather(gather),
+            Place::ByKey(_) if !must_meet => Route::Stay,
+            _ => Route::Shuffle(format!("{gather}-by-key")),
+        }
+    }
+
+    fn by_key(
+        self,
+        result: u64,
+        route: &Route,
+        key: Vec<usize>,
+        row: Vec<usize>,
+    ) -> Result<DStream<'g, (Row, Vec<Change>)>> {
         self.check_types()?;
-        let gather = (!self.flow.facts.is_gathered).then(|| format!("{}.sql-result", self.name));
-        let only_appends = self.flow.facts.only_appends;
+        let retracts = !self.only_appends();
         let rows = self.defined(Some(result)).keyed(Split { key, row, side: None, summarized: None });
-        Ok(gather.iter().fold(rows, |rows, name| rows.retracting(!only_appends).gather(name)).group_by_key())
+        Ok(route.changes(rows, retracts).group_by_key())
     }
 }
 
-/// Returns the change of each key that the program has declared unique.
-fn checked<'g>(changes: DStream<'g, (Row, Vec<Change>)>, view: &str) -> DStream<'g, Change> {
-    let (name, is_cluster) = (format!("{view}.sql-keys"), changes.graph().checkpoint_store().is_some());
+/// Returns the name of the state that counts the rows of each key of a view's table.
+pub(super) fn key_counts(view: &str) -> String {
+    format!("{view}.sql-keys")
+}
+
+/// Returns the change of each key, which can have several rows for a while. Without `is_unique`, only the program says that it has one.
+fn counted_by_key<'g>(changes: DStream<'g, (Row, Vec<Change>)>, view: &str, is_unique: bool) -> DStream<'g, Change> {
+    let (name, is_cluster) = (key_counts(view), changes.graph().checkpoint_store().is_some());
     let last = changes.map_with_state(&name.clone(), move |_, _, changes, state: &mut State<'_, Vec<Change>>| {
         let before = state.get().cloned().unwrap_or_default();
         let after = row::net([before.clone(), changes?].concat());
@@ -382,6 +412,7 @@ fn checked<'g>(changes: DStream<'g, (Row, Vec<Change>)>, view: &str) -> DStream<
             }
             1 => {}
             // The task of the earlier row may not have sent its removal yet.
+            _ if is_unique => {}
             _ if is_cluster => {
                 Incidents::here().at(&*name).note(Incident::ContestedKey, 1, "several rows have the same key")
             }

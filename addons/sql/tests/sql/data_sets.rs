@@ -14,10 +14,8 @@ use crate::{Order, assert_contains, orders};
 fn a_dataframe_follows_the_rules_of_queries() -> Result<(), millpond::BoxError> {
     let batch = BatchContext::new();
     let rdd = batch.parallelize(orders(&[("a", 1), ("b", i64::MAX), ("a", 3)]), 2);
-    // ANCHOR: dataframe
     let totals = rdd.to_dataframe()?.aggregate(vec![col("card")], vec![sum(col("cents")).alias("cents")])?;
     let spent = totals.to_rdd::<Order>(&batch)?;
-    // ANCHOR_END: dataframe
     assert_eq!(spent.collect()?, orders(&[("a", 4), ("b", i64::MAX)]));
 
     let twice =

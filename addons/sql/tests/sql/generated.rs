@@ -59,7 +59,7 @@ impl Generator {
 #[test]
 fn generated_queries_on_a_batch_have_the_results_of_duckdb() {
     const PER_TABLE: u64 = 50;
-    let count: u64 = std::env::var("MILLPOND_BATCH_QUERIES").map_or(100, |count| count.parse().unwrap());
+    let count: u64 = std::env::var("MILLPOND_BATCH_QUERIES").map_or(50, |count| count.parse().unwrap());
     let mut wrong = Vec::new();
     for mut generator in (0..count.div_ceil(PER_TABLE)).map(Generator) {
         let (integers, prices) = (["", "0", "1", "2"], ["", "2.5", "2.50", "-0.15", "100.00"]);

@@ -33,7 +33,8 @@ fn each_view_agrees_with_the_model() {
             );
             Ok(())
         };
-        let mut pond = TestPond::new(pipeline);
+        // A version is complete when the clock has passed it.
+        let mut pond = TestPond::starting_at(events[0].timestamp() + 3_600_000, pipeline);
         (0..7).for_each(|_| _ = pond.tick());
         model::check("a view", query, &events, rows.lock().unwrap().clone()).unwrap();
     }

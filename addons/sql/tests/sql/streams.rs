@@ -52,7 +52,6 @@ fn a_query_runs_on_each_batch_and_in_replays() {
 fn a_query_joins_a_batch_a_window_and_a_data_set() {
     let mut pond = pond(&[&[("a", 1), ("b", 2)], &[("a", 3)], &[("a", 5), ("c", 1)]], |input| {
         let rates = input.graph().batch().parallelize(orders(&[("a", 10), ("b", 100)]), 2);
-        // ANCHOR: join
         Tables::new()
             .stream("recent", input.clone().window("recent", seconds(2), seconds(1)))?
             .stream("orders", input)?
@@ -62,7 +61,6 @@ fn a_query_joins_a_batch_a_window_and_a_data_set() {
                  from recent join rates using (card)
                  where recent.card in (select card from orders) group by card",
             )
-        // ANCHOR_END: join
     });
     for expected in [&[("a", 10), ("b", 200)][..], &[("a", 40)], &[("a", 80)], &[]] {
         assert_eq!(pond.tick().new_output("out"), orders(expected));

@@ -1,4 +1,4 @@
-//! Adds up the columns of a chunk, so that each of its groups crosses the exchange as one change. docs/formats.md has the layout.
+//! Adds up the columns of a chunk, so that each of its groups crosses the exchange as one change. crates/engine/FORMAT.md has the layout.
 
 use datafusion::arrow::array::{Array, ArrayRef, AsArray};
 use datafusion::arrow::datatypes::{DataType, Decimal128Type, Decimal256Type, Int64Type, UInt64Type, i256};

@@ -4,7 +4,7 @@ use datafusion::common::plan_err;
 use datafusion::error::Result;
 
 use super::stateful::or_fail;
-use super::{Facts, Flow, Lowering};
+use super::{Facts, Flow, Lowering, Place};
 use crate::views::edge::{Edge, Split};
 use crate::views::plan::columns::Ids;
 use crate::views::plan::look_ups::LookUp;
@@ -50,7 +50,7 @@ impl<'g> Lowering<'_, 'g> {
         let (edge, Split { key, row, .. }, _) = stage.inputs.remove(0);
         let (name, is_by_time, schema) = (stage.name, time.is_some(), self.columns.schema(&result));
         let edge = table.join(edge, Search { name, is_by_time, keeps: *keeps, key, row, wanted, result: schema });
-        let facts = Facts { is_gathered: false, definition: stage.facts.definition, distinct_in: None, ..before };
+        let facts = Facts { place: Place::Any, definition: stage.facts.definition, distinct_in: None, ..before };
         Ok(Flow { edge, columns: result, facts })
     }
 }

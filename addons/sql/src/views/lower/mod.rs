@@ -1,9 +1,11 @@
 //! Builds the operators of a plan. Each step keeps only the columns that later ones need.
 //!
 //! This file has the steps without state. `stateful` has the others, and `windows`, `ordered` and `look_ups` those over event time.
+//! `routes` spreads them over the tasks of a cluster.
 
 mod look_ups;
 mod ordered;
+mod routes;
 mod stateful;
 mod windows;
 
@@ -24,6 +26,7 @@ use super::plan::columns::{Columns, Id, Ids, column, digest, ids_in};
 use super::plan::{Node, Step};
 use super::table_rows::TableRows;
 
+pub(super) use routes::{Place, Route};
 pub(super) use stateful::or_fail;
 
 /// The changes of a step's result.
@@ -37,8 +40,7 @@ pub(super) struct Flow<'g> {
 #[derive(Clone, Default)]
 pub(super) struct Facts {
     pub(super) only_appends: bool,
-    /// In a cluster, all rows are in the first task.
-    pub(super) is_gathered: bool,
+    pub(super) place: Place,
     /// A stream whose rows these are, and that a join may not keep.
     pub(super) endless: Option<String>,
     /// Digests of everything that decides which rows there are.
@@ -67,6 +69,8 @@ pub(super) struct Lowering<'a, 'g> {
     pub(super) tables: Vec<Option<(Rc<dyn TableRows<'g> + 'g>, Facts)>>,
     /// The steps that follow need rows that never change.
     pub(super) must_append: bool,
+    /// All steps run in the first task of a cluster.
+    pub(super) must_gather: bool,
     /// The definition of each state so far.
     pub(super) states: Vec<u64>,
     /// A line for each state so far.
@@ -78,7 +82,7 @@ pub(super) struct Lowering<'a, 'g> {
 impl<'a, 'g> Lowering<'a, 'g> {
     pub(super) fn new(view: &'a str, columns: &'a Columns) -> Self {
         let (inputs, tables, states, explanation, read) = Default::default();
-        Lowering { view, columns, inputs, tables, must_append: false, states, explanation, read }
+        Lowering { view, columns, inputs, tables, must_append: false, must_gather: false, states, explanation, read }
     }
 
     /// Says what the newest stage stores.
@@ -214,7 +218,11 @@ impl<'a, 'g> Lowering<'a, 'g> {
             columns: one.columns,
             facts: Facts {
                 only_appends: one.facts.only_appends && other.facts.only_appends,
-                is_gathered: one.facts.is_gathered && other.facts.is_gathered,
+                place: if one.facts.place == other.facts.place && one.facts.place == Place::First {
+                    Place::First
+                } else {
+                    Place::Any
+                },
                 endless: one.facts.endless.or(other.facts.endless),
                 definition: [digest(&("union", one.facts.definition, other.facts.definition))].into(),
                 bounds: Vec::new(),

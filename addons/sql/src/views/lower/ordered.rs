@@ -2,7 +2,7 @@
 
 use datafusion::error::Result;
 use millpond::event::EventStream;
-use millpond::extend::{EventPartners, EventScreened, StateEnd};
+use millpond::extend::{EventKeepingKeys, EventPartners, EventScreened, StateEnd};
 use millpond::{State, milliseconds};
 
 use super::stateful::{Stage, or_fail};
@@ -53,8 +53,8 @@ impl<'g> Lowering<'_, 'g> {
             }
             (key, row)
         });
-        let peers = rows.tumbling(milliseconds(1)).group(&stage.name).hidden();
-        Ok((peers.map(|((key, _), rows)| (key, rows)), stage))
+        let peers = rows.with_whole_keys().tumbling(milliseconds(1)).group(&stage.name).hidden();
+        Ok((peers.map(|((key, _), rows)| (key, rows)).with_whole_keys(), stage))
     }
 
     pub(super) fn over(&mut self, input: &Node, over: &Over, needed: &Ids) -> Result<Flow<'g>> {
@@ -215,7 +215,7 @@ impl<'g> Lowering<'_, 'g> {
             });
             let can_match =
                 move |key: &Row| row::cells(key).zip(&nulls_match).all(|(cell, all)| *all || cell != [NULL]);
-            rows.filter(move |(key, _)| kind.keeps(side) || can_match(key))
+            rows.filter(move |(key, _)| kind.keeps(side) || can_match(key)).with_whole_keys()
         });
         let (left, right) = sides.next().zip(sides.next()).expect("a join has two sides");
         let [before, after] = interval.reach_ms.map(milliseconds);

@@ -12,7 +12,7 @@ use millpond::extend::guard;
 use millpond::{DStream, State};
 use serde::Serialize;
 
-use super::{Facts, Flow, Lowering};
+use super::{Facts, Flow, Lowering, Place, Route};
 use crate::engine::failed;
 use crate::views::arrays;
 use crate::views::edge::{Chunk, Edge, Keyed, Split};
@@ -27,7 +27,6 @@ use crate::views::plan::{Aggregate, Join, Node, Step, Top, unsupported};
 use crate::views::row::{Change, Row};
 use millpond::extend::FirstRecord;
 use millpond::extend::GraphReplacements;
-use millpond::extend::Retractions;
 
 /// Maximum number of rows that a top keeps in its result. Each change of a partition reads them.
 const MAX_TOP: usize = 10_000;
@@ -39,8 +38,7 @@ pub(in crate::views) fn or_fail<T>(result: Result<T>) -> T {
 /// A step with state, before its operator is chosen.
 pub(super) struct Stage<'g> {
     pub(super) name: String,
-    /// Each input, with the name under which a cluster must still gather it.
-    pub(super) inputs: Vec<(Edge<'g>, Split, Option<String>)>,
+    pub(super) inputs: Vec<(Edge<'g>, Split, Route)>,
     /// No input takes a row back.
     only_appends: bool,
     /// Each key has all its rows in one window, so nothing is kept beyond that.
@@ -51,9 +49,8 @@ pub(super) struct Stage<'g> {
 
 impl<'g> Stage<'g> {
     fn by_key(&mut self) -> DStream<'g, Keyed> {
-        let inputs = self.inputs.drain(..).map(|(edge, split, gather)| {
-            gather.iter().fold(edge.keyed(split), |rows, name| rows.retracting(!self.only_appends).gather(name))
-        });
+        let inputs =
+            self.inputs.drain(..).map(|(edge, split, route)| route.changes(edge.keyed(split), !self.only_appends));
         let rows = inputs.reduce(DStream::union).expect("a step has an input");
         rows.graph().accumulates(&self.name);
         rows
@@ -66,6 +63,17 @@ impl<'g> Lowering<'_, 'g> {
         &mut self,
         kind: &str,
         settings: &impl Serialize,
+        inputs: Vec<(Flow<'g>, &[Id], &[Id])>,
+    ) -> Result<Stage<'g>> {
+        self.placed_stage(kind, settings, inputs[0].1.is_empty(), inputs)
+    }
+
+    /// Like [`stage`](Self::stage). With `has_one_key`, it runs in the first task of a cluster.
+    pub(super) fn placed_stage(
+        &mut self,
+        kind: &str,
+        settings: &impl Serialize,
+        has_one_key: bool,
         inputs: Vec<(Flow<'g>, &[Id], &[Id])>,
     ) -> Result<Stage<'g>> {
         let name = format!("{}.sql-{}-{kind}", self.view, self.states.len() + 1);
@@ -82,9 +90,12 @@ impl<'g> Lowering<'_, 'g> {
             };
             inputs.iter().all(|input| distance(input).is_some() && distance(input) == distance(&inputs[0]))
         });
+        let places = Vec::from_iter(inputs.iter().map(|(flow, key, _)| (&flow.facts.place, *key)));
+        let (place, routes) =
+            Route::of_step(&inputs[0].0.edge.graph(), &name, self.must_gather || has_one_key, &places);
         let facts = Facts {
             only_appends: is_windowed,
-            is_gathered: true,
+            place,
             endless: inputs.iter().filter(|_| is_windowed).find_map(|input| input.0.facts.endless.clone()),
             definition: [definition].into(),
             bounds: inputs.iter().filter(|_| is_windowed).flat_map(|input| input.0.facts.bounds.clone()).collect(),
@@ -92,7 +103,7 @@ impl<'g> Lowering<'_, 'g> {
         };
         let (is_join, only_appends) = (inputs.len() > 1, inputs.iter().all(|input| input.0.facts.only_appends));
         let mut stage = Stage { name, inputs: Vec::new(), only_appends, is_windowed, facts };
-        for (side, (flow, key, row)) in (0..).zip(inputs) {
+        for (side, ((flow, key, row), route)) in (0..).zip(inputs.into_iter().zip(routes)) {
             let split = Split {
                 key: flow.positions(key),
                 row: flow.positions(row),
@@ -104,7 +115,7 @@ impl<'g> Lowering<'_, 'g> {
                 rows: RecordBatch::new_empty(self.columns.schema(&flow.columns)),
                 weights: Vec::new(),
             })?;
-            stage.inputs.push((flow.edge, split, (!flow.facts.is_gathered).then(|| format!("{}-{side}", stage.name))));
+            stage.inputs.push((flow.edge, split, route));
         }
         Ok(stage)
     }
@@ -266,6 +277,10 @@ impl<'g> Lowering<'_, 'g> {
         let has_times = join.kind != Kind::Full && sides.iter().all(|side| matches!(side.0.edge, Edge::Timed(_)));
         let columns = [&rows[0][..], if join.mark.is_some() { join.mark.as_slice() } else { &rows[1] }].concat();
         let mut stage = self.stage("join", &(join.kind, &operator.nulls_match, self.meanings_of(within)?), sides)?;
+        // The left key of a row without a left side is null.
+        if let (Kind::Full, Place::ByKey(columns)) = (join.kind, &mut stage.facts.place) {
+            columns.clear();
+        }
         if let Some(stream) = left.endless.or(right.endless).filter(|_| !stage.is_windowed) {
             if let Some(interval) = join.interval(inputs, self.columns).filter(|_| has_times) {
                 let place =

@@ -15,7 +15,7 @@ use serde::Serialize;
 use serde_json::Value as Json;
 
 use super::stateful::{Stage, or_fail};
-use super::{Facts, Flow, Lowering};
+use super::{Facts, Flow, Lowering, Route};
 use crate::engine::{failed, types};
 use crate::views::arrays;
 use crate::views::edge::Edge;
@@ -25,6 +25,7 @@ use crate::views::plan::columns::{Id, Ids};
 use crate::views::plan::windows::{Calendar, Window};
 use crate::views::plan::{Node, unsupported};
 use crate::views::row::{self, Cells, NULL, Row};
+use millpond::extend::EventKeepingKeys;
 use millpond::extend::EventKeyTexts;
 use millpond::extend::EventScreened;
 
@@ -39,8 +40,10 @@ impl<'g> Stage<'g> {
     }
 
     pub(super) fn each_events(&mut self, label: &str) -> Result<Vec<EventStream<'g, (Row, Row)>>> {
-        let inputs = self.inputs.drain(..).map(|(edge, split, gather)| {
-            Some(gather.iter().fold(edge.keyed_events(split)?, |rows, name| rows.gather(name)))
+        let inputs = self.inputs.drain(..).map(|(edge, split, route)| {
+            let is_spread = split.key.is_empty() && matches!(route, Route::Shuffle(_));
+            let rows = edge.keyed_events(split)?;
+            Some(route.events(if is_spread { rows.map(|(_, row)| (spread(&row), row)) } else { rows }))
         });
         inputs.collect::<Option<_>>().ok_or_else(|| {
             plan_datafusion_err!(
@@ -74,6 +77,11 @@ impl TimeColumn {
     pub(super) fn in_ms(&self, distance: i64) -> u64 {
         u64::try_from(i128::from(distance) * self.unit_ns / 1_000_000).unwrap_or(u64::MAX)
     }
+}
+
+/// Returns one of 256 keys for a row that has none.
+fn spread(row: &Row) -> Row {
+    Row::of(&[&[hash::key_hash(row) as u8]])
 }
 
 fn with_bounds(window: event::Window, cells: &[u8]) -> Row {
@@ -127,16 +135,15 @@ impl<'g> Lowering<'_, 'g> {
         }
         let endless = flow.facts.endless.clone();
         let kind = if calendar.is_some() { "calendar" } else { "window" };
-        let mut stage = self.stage(kind, &(size_ms, slide_ms, is_spread, settings), vec![(flow, key, &row)])?;
+        let (settings, has_one_key) = ((size_ms, slide_ms, is_spread, settings), key.is_empty() && !is_spread);
+        let mut stage = self.placed_stage(kind, &settings, has_one_key, vec![(flow, key, &row)])?;
         let bounds = [(end, 0)].into_iter().chain(slide_ms.and(Some((start, size_ms)))).collect();
         stage.facts = Facts { only_appends: true, endless, bounds, ..stage.facts };
         let time = self.time_column(time, LABEL);
         let rows = stage.events(LABEL)?.map_with_time(move |time_ms, (key, row)| {
-            (
-                if is_spread { Row::of(&[&[hash::key_hash(&row) as u8]]) } else { key },
-                or_fail(without_time(row, time_ms, &time)),
-            )
+            (if is_spread { spread(&row) } else { key }, or_fail(without_time(row, time_ms, &time)))
         });
+        let rows = rows.with_whole_keys();
         if !is_spread {
             let columns = self.columns.schema(key);
             rows.writes_keys(

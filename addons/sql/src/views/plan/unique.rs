@@ -17,20 +17,36 @@ impl Node {
     }
 
     /// Returns whether no two rows can agree in these columns.
-    pub(in crate::views) fn is_unique(&self, mut known: Ids, columns: &Columns) -> bool {
+    pub(in crate::views) fn is_unique(&self, known: Ids, columns: &Columns) -> bool {
+        self.has_one_row(known, columns, false)
+    }
+
+    /// Returns whether these columns are unique, and their changes keep their order in a cluster. Otherwise a row can move to another
+    /// task, and arrive from there before its earlier task has taken it back.
+    pub(in crate::views) fn is_steady(&self, known: Ids, columns: &Columns) -> bool {
+        self.has_one_row(known, columns, true)
+    }
+
+    fn has_one_row(&self, mut known: Ids, columns: &Columns, in_one_task: bool) -> bool {
         self.add_implied(&mut known, columns);
-        let below = |side: usize| self.inputs[side].is_unique(known.clone(), columns);
+        let below = |side: usize| self.inputs[side].has_one_row(known.clone(), columns, in_one_task);
         match &self.step {
             Step::Scan { key, .. } => key.as_ref().is_some_and(|key| key.is_subset(&known)),
             Step::Compute(_) | Step::Filter(_) | Step::Over(_) | Step::LookUp(_) => below(0),
             Step::Aggregate(groups) => groups.keys.is_subset(&known),
             Step::Top(top) => {
-                top.partition.is_subset(&known) && (top.limit == Some(1) || known.contains(&top.number)) || below(0)
+                let has_partition = top.partition.is_subset(&known);
+                has_partition && (top.limit == Some(1) || known.contains(&top.number))
+                    || (has_partition || !in_one_task) && below(0)
             }
+            Step::Join(join) if in_one_task && !join.on.iter().all(|(pair, _)| known.contains(&pair[0])) => false,
             Step::Join(join) => {
                 let has_one_partner = |side: usize| {
-                    self.inputs[side]
-                        .is_unique(join.on.iter().map(|(pair, _)| pair[side]).chain(known.clone()).collect(), columns)
+                    self.inputs[side].has_one_row(
+                        join.on.iter().map(|(pair, _)| pair[side]).chain(known.clone()).collect(),
+                        columns,
+                        in_one_task,
+                    )
                 };
                 match join.kind {
                     Kind::Mark => below(0),

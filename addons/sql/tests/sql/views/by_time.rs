@@ -241,8 +241,15 @@ fn generated_queries() -> Vec<String> {
     queries
 }
 
-#[test]
-fn figures_and_joins_by_time_equal_those_of_duckdb_live_and_as_a_backlog() {
+/// Queries with their input, and the rows of each.
+pub(super) struct Generated {
+    pub queries: Vec<String>,
+    pub e: Vec<Event>,
+    pub s: Vec<Event>,
+    pub expected: Vec<Vec<String>>,
+}
+
+pub(super) fn generated() -> Generated {
     let mut state = setting("MILLPOND_SEED", 1);
     let mut below = |limit: u64| {
         state = state.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1_442_695_040_888_963_407);
@@ -256,13 +263,18 @@ fn figures_and_joins_by_time_equal_those_of_duckdb_live_and_as_a_backlog() {
     let all = Vec::from_iter(queries.iter().enumerate().map(|(at, query)| format!("select {at}, * from ({query})")));
     let answers = query_files(&format!("with e {}, s {} {}", table(&e), table(&s), all.join(" union all "))).unwrap();
     let answers = answers.replace('\t', " ").replace("None", "null");
+    let rows = |at| answers.lines().filter_map(move |line| line.strip_prefix(&format!("{at} "))).map(String::from);
+    Generated { expected: (0..queries.len()).map(|at| sorted(rows(at).collect())).collect(), queries, e, s }
+}
+
+#[test]
+fn figures_and_joins_by_time_equal_those_of_duckdb_live_and_as_a_backlog() {
+    let Generated { queries, e, s, expected } = generated();
     for size in [30, 90] {
         let found = run(&Vec::from_iter(queries.iter().map(|query| &**query)), &e, &s, size);
-        for (at, (query, found)) in queries.iter().zip(found).enumerate() {
-            let expected = answers.lines().filter_map(|line| line.strip_prefix(&format!("{at} "))).map(String::from);
-            let expected = sorted(expected.collect());
+        for ((query, found), expected) in queries.iter().zip(found).zip(&expected) {
             assert!(!expected.is_empty(), "{query}");
-            assert_eq!(sorted(found), expected, "{query}, in batches of {size}");
+            assert_eq!(sorted(found), *expected, "{query}, in batches of {size}");
         }
     }
 }

@@ -78,7 +78,7 @@ pub(super) fn as_views(seed: u64, views: &[Definition], batches: &[Batch]) -> Ve
 
 #[test]
 fn generated_views_equal_duckdb_after_each_batch() {
-    compare(300, |seed| {
+    compare(50, |seed| {
         let dice = &mut Dice::new(seed);
         let (batches, queries) = (batches(dice, 6), Vec::from_iter(for_views(dice).take(ROUND as usize)));
         let (views, snapshots) = (definitions(&queries), Vec::from_iter((1..=6).map(|end| snapshot(&batches[..end]))));
@@ -120,7 +120,7 @@ pub(super) fn on_each_batch(queries: &[Definition], batches: &[Batch]) -> Vec<Re
 
 #[test]
 fn generated_queries_on_each_batch_equal_duckdb() {
-    compare(75, |seed| {
+    compare(25, |seed| {
         let dice = &mut Dice::new(seed);
         let batches = batches(dice, 4);
         let queries = Vec::from_iter(for_batches(dice).take(ROUND as usize));

@@ -4,7 +4,7 @@ use millpond::prelude::*;
 use millpond_testkit::json;
 use regex::Regex;
 
-use super::by_time::{Event, event, pipeline, pond, run};
+use super::by_time::{Event, Generated, event, pipeline, pond, run};
 use super::setting;
 use crate::assert_contains;
 
@@ -104,8 +104,7 @@ fn what_a_pattern_cannot_do_is_refused_by_name() {
 }
 
 /// Each row is a letter for its remainder, and each variable a class of letters. The last row fits none, which decides all matches.
-#[test]
-fn generated_patterns_match_like_regular_expressions() {
+pub(super) fn generated() -> Generated {
     const DEFINE: &str = "define A as v % 4 in (0, 1), B as v % 4 in (1, 2), C as v % 4 in (0, 2)";
     let mut state = setting("MILLPOND_SEED", 1);
     let mut below = |limit: usize| {
@@ -139,8 +138,14 @@ fn generated_patterns_match_like_regular_expressions() {
         expected.push(found);
     }
     assert!(expected.concat().len() > 100);
+    Generated { queries, e: series(&values), s: Vec::new(), expected }
+}
+
+#[test]
+fn generated_patterns_match_like_regular_expressions() {
+    let Generated { queries, e, expected, .. } = generated();
     for size in [40, 120] {
-        let found = run(&Vec::from_iter(queries.iter().map(String::as_str)), &series(&values), &[], size);
+        let found = run(&Vec::from_iter(queries.iter().map(String::as_str)), &e, &[], size);
         for ((query, found), expected) in queries.iter().zip(found).zip(&expected) {
             assert_eq!(found, *expected, "{query}, in batches of {size}");
         }

@@ -26,10 +26,10 @@ fn queries() -> Vec<Query> {
     windows.chain(plain.map(|sql| Query { ours: sql.into(), theirs: sql.into() })).collect()
 }
 
-fn pipeline(graph: &Graph<'_>, brokers: &str, name: &str, views: usize) -> Result<()> {
+fn pipeline(graph: &Graph<'_>, brokers: &str, name: &str, queries: &[Query]) -> Result<()> {
     let [s, e, t, u] =
         INPUTS.map(|input| graph.source(input, KafkaSource::subscribe(brokers, [format!("{name}-{input}")]).json()));
-    let results = describe([s, e, t.shuffle("t-keys"), u.shuffle("u-keys")], &definitions(&queries()[..views]))?;
+    let results = describe([s, e, t.shuffle("t-keys"), u.shuffle("u-keys")], &definitions(queries))?;
     let lines = results
         .into_iter()
         .enumerate()
@@ -63,8 +63,8 @@ impl Topics {
     }
 
     /// Waits until these views have the results of so many batches.
-    fn expect(&self, views: std::ops::Range<usize>, batches: usize) {
-        let queries = &queries()[views.clone()];
+    fn expect(&self, queries: &[Query], views: std::ops::Range<usize>, batches: usize) {
+        let queries = &queries[views.clone()];
         let (expected, mut found) = (duckdb(queries, &[snapshot(&self.batches[..batches])]).concat(), Vec::new());
         let waited = wait_until(LIMIT, "the results of DuckDB", || {
             let records = read_committed(self.brokers, &format!("{}-out", self.name))?;
@@ -90,7 +90,7 @@ fn victim() -> Result<()> {
     let builder = builder.batch_interval(seconds(1)).checkpoint_interval(seconds(2)).partitions(2);
     let context = builder
         .graceful_stop_timeout(LIMIT)
-        .open(|graph| pipeline(graph, &brokers, &name, setting("VIEWS", 0) as usize))?;
+        .open(|graph| pipeline(graph, &brokers, &name, &queries()[..setting("VIEWS", 0) as usize]))?;
     context.run_until_signal()
 }
 
@@ -105,7 +105,7 @@ fn views_in_rocksdb_survive_kills_also_while_a_new_one_gets_its_rows() {
     };
     (0..3).for_each(|batch| topics.write(batch));
     let mut first = start("7", "");
-    topics.expect(4..7, 3);
+    topics.expect(&queries(), 4..7, 3);
     first.terminate().unwrap();
     assert_eq!(first.wait(LIMIT).unwrap(), Ended::Well, "{}", first.said());
     for (batch, point) in
@@ -117,7 +117,7 @@ fn views_in_rocksdb_survive_kills_also_while_a_new_one_gets_its_rows() {
     }
     let _last = start("8", "");
     topics.write(7);
-    topics.expect(0..8, 8);
+    topics.expect(&queries(), 0..8, 8);
 }
 
 #[test]
@@ -127,20 +127,22 @@ fn views_in_a_cluster_keep_their_state_through_a_rescale() {
     let id = |tasks| format!("{name}-by{tasks}");
     let cluster =
         |tasks| Cluster::on(brokers).tasks(tasks).checkpoints(place.path().join(id(tasks)).display().to_string());
-    for (tasks, batches, views) in [(2, 0..4, 4..8), (3, 4..8, 0..8)] {
+    // A window, and a join with groups. Each shuffle takes a topic, and `tasks` has more queries in memory.
+    let chosen = || Vec::from_iter(queries().into_iter().skip(3).step_by(3));
+    for (tasks, batches, views) in [(2, 0..4, 1..2), (3, 4..8, 0..2)] {
         let builder = StreamingContext::builder(&id(tasks)).directory(place.path().join(unique_name("machine")));
         let builder = builder.batch_interval(seconds(1)).cluster(cluster(tasks).only(0..tasks));
         let (builder, name) =
             (if tasks == 3 { builder.rescale_from(id(2), cluster(2)) } else { builder }, name.clone());
         let running = builder
             .graceful_stop_timeout(LIMIT)
-            .open(move |graph| pipeline(graph, brokers, &name, 8))
+            .open(move |graph| pipeline(graph, brokers, &name, &chosen()))
             .unwrap()
             .start()
             .unwrap();
         running.await_tasks(tasks as _, LIMIT).unwrap();
         batches.clone().for_each(|batch| topics.write(batch));
-        topics.expect(views, batches.end);
+        topics.expect(&chosen(), views, batches.end);
         running.stop_gracefully().unwrap();
     }
 }
