@@ -14,7 +14,7 @@
 //! ```
 //!
 //! [`ModelStream`] has the operators, and [`Learner`] is the trait for algorithms of your own.
-//! The book (`docs/ml/README.md` in the repository) has an overview.
+//! The book (`docs/addons/models.md` in the repository) has an overview.
 
 pub mod anomaly;
 pub mod conformance;

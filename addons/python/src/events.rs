@@ -15,8 +15,8 @@ use crate::tables::JoinedRows;
 use crate::{collections, outside};
 use millpond::extend::EventKeepingKeys;
 use millpond::extend::EventKeyForms;
-use millpond::extend::EventPieces;
 use millpond::extend::TableKeyForms;
+use millpond::extend::{EventPieces, GraphFunctions};
 
 const WINDOW: Token<'_> = Token::Record("millpond.events:Window\0start_ms\0end_ms");
 const REVISION: Token<'_> = Token::Record("millpond.events:Revision\0value\0timing\0replaces");
@@ -53,7 +53,9 @@ pub(crate) fn apply<'g>(
         "functions" => {
             let functions = node.function("function")?;
             // Python returns a list of results for each record.
+            let shown = node.get("shown")?;
             let call = |events: Events<'g>| {
+                events.graph().next_functions(shown);
                 let results = events.try_map_pieces(move |chunk| functions.in_pieces(chunk, None));
                 results.flat_map(|results| graph::parts(&results))
             };

@@ -87,6 +87,9 @@ pub(crate) fn describe(graph: &Graph<'_>, nodes: &[Py<PyDict>], is_test: bool) -
         for node in nodes {
             let node = Arguments(node.bind(py).clone());
             graph.next_steps(node.get("kinds")?);
+            if node.text("operator")? != "functions" {
+                crate::steps::declare(graph, &node)?;
+            }
             let stream = match node.text("operator")?.as_str() {
                 "source" => Some(match crate::channel::add(graph, &node)? {
                     Some(pushed) => Stream::Records(pushed),
@@ -174,6 +177,7 @@ fn apply<'g>(
         "functions" => {
             let functions = node.function("function")?;
             let rescue = node.function("rescue").ok();
+            crate::steps::declare(&records.graph(), node)?;
             records.try_map_pieces(move |chunk| functions.in_pieces(chunk, rescue.clone()))
         }
         "map_async" | "map_recorded" => outside::look_up(operator, records, node)?,

@@ -38,6 +38,7 @@ pub(crate) fn apply<'g, K: KeyType>(
     Ok(Stream::Keyed(K::wrap(match operator {
         "functions" => {
             let functions = node.function("function")?;
+            crate::steps::declare(&pairs.graph(), node)?;
             pairs.try_map_value_pieces(move |values| functions.in_pieces(values, None))
         }
         "shuffle" if node.optional::<Bound<'_, PyAny>>("merge")?.is_some() => {

@@ -59,6 +59,7 @@ mod sources;
 #[cfg(feature = "sql")]
 mod sql;
 mod state;
+mod steps;
 mod tables;
 mod testing;
 
@@ -88,6 +89,7 @@ fn _millpond(module: &Bound<'_, PyModule>) -> PyResult<()> {
     module.add_class::<sql::StateTables>()?;
     module.add_class::<state::State>()?;
     module.add_class::<state::Get>()?;
+    module.add_class::<steps::Entry>()?;
     module.add_class::<testing::Rig>()?;
     millpond::extend::remedy::speak_python();
     module.add_function(wrap_pyfunction!(changes::postgres_elements, module)?)?;

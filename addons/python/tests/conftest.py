@@ -81,7 +81,14 @@ class Program:
     def wait(self):
         return self.process.wait(LIMIT_SECONDS)
 
+    def handles(self, how):
+        status = Path(f"/proc/{self.process.pid}/status").read_text()
+        return int(re.search(r"SigCgt:\s*(\w+)", status)[1], 16) >> (how - 1) & 1
+
     def end(self, how=signal.SIGTERM):
+        if how == signal.SIGTERM:
+            # `run` handles it only after the start, and batches may commit before that.
+            until("a handler of SIGTERM", lambda: self.process.poll() is not None or self.handles(how))
         self.process.send_signal(how)
         return self.wait()
 

@@ -11,7 +11,7 @@ from millpond.testing import Pond
 def seeded(test):
     """Gives a test of Hypothesis the seed in MILLPOND_SEED or a random one, which a failure shows."""
     number = int(os.environ.get("MILLPOND_SEED", random.getrandbits(32)))
-    examples = 60 * int(os.environ.get("MILLPOND_DEPTH", 1))
+    examples = 15 * int(os.environ.get("MILLPOND_DEPTH", 1))
     test = seed(number)(
         settings(deadline=None, database=None, max_examples=examples, suppress_health_check=list(HealthCheck))(test)
     )

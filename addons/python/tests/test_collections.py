@@ -38,7 +38,8 @@ def test_the_bytes_of_keys_are_equal_and_ordered_like_the_keys(keys):
 
 def test_the_example_of_the_book_forgets_a_country_after_a_minute():
     example = {}
-    exec(re.findall(r"```python\n(.*?)```", (ROOT / "docs/operators/collections.md").read_text(), re.DOTALL)[0], example)
+    blocks = re.findall(r"```python\n(.*?)```", (ROOT / "docs/write/state.md").read_text(), re.DOTALL)
+    exec(next(block for block in blocks if "def alerts(" in block), example)
     with Pond(lambda app: collect(example["alerts"](source(app))), batch_interval=30) as pond:
         pond.feed("in", [(7, "DE"), (8, "DE")]).tick().feed("in", [(7, "FR"), (8, "FR"), (8, "BR")]).tick().crash()
         assert pond.feed("in", [(7, "BR")]).tick().output("out") == [8]

@@ -40,7 +40,13 @@ class Reader:
         self.consumer.subscribe([topic])
 
     def read(self):
-        self.seen += self.consumer.consume(1000, 0.05)
+        for message in self.consumer.consume(1000, 0.05):
+            # The client also reports troubles from which it recovers, such as a topic that the broker does not know yet.
+            if error := message.error():
+                assert not error.fatal(), error
+                print(error)
+            else:
+                self.seen.append(message)
         return [(message.key(), message.value()) for message in self.seen]
 
 
@@ -296,8 +302,8 @@ def test_errors_and_event_time_follow_a_co_partitioned_source(pond):
 CHANGED = """
 import sys
 import millpond as mp
-brokers, name, task, stream, *renamed = sys.argv[1:]
-cluster = mp.Cluster(brokers, tasks=2, checkpoints=name, only=eval(task))
+brokers, name, task, draining, stream, *renamed = sys.argv[1:]
+cluster = mp.Cluster(brokers, tasks=2, checkpoints=name, only=eval(task), draining=eval(draining))
 app = mp.StreamingContext(name, directory=f"{name}-disk", batch_interval=0.2, cluster=cluster)
 words = app.source("in", mp.KafkaSource(brokers, f"{name}-in"))
 pairs = words.map(lambda word: (word, 1))
@@ -314,14 +320,14 @@ def stopped_after_task_1(brokers, start, name, stream):
     """What task 1 has sent to task 0 still waits. Returns the reader of the output, and a function that starts another program."""
     create(brokers, f"{name}-in", f"{name}-read", f"{name}-out")
     produce(brokers, f"{name}-in", WORDS, partition=1)
-    read, out, old = (
-        Reader(brokers, f"{name}-read"),
-        Reader(brokers, f"{name}-out"),
-        start(CHANGED, brokers, name, "range(1, 2)", stream),
-    )
+
+    def deploy(tasks, *program, draining=False):
+        return start(CHANGED, brokers, name, repr(tasks), repr(draining), *program)
+
+    read, out, old = Reader(brokers, f"{name}-read"), Reader(brokers, f"{name}-out"), deploy(range(1, 2), stream)
     old.until("the words", lambda: len(read.read()) == len(WORDS))
     assert old.end() == 0, old.said()
-    return out, lambda tasks, *program: start(CHANGED, brokers, name, repr(tasks), *program)
+    return out, deploy
 
 
 def test_a_renamed_count_gets_the_records_that_wait_in_its_shuffle(brokers, start):
@@ -335,11 +341,14 @@ def test_a_gather_can_be_removed_when_it_has_run_empty(brokers, start):
     out, deploy = stopped_after_task_1(brokers, start, "emptied", "pairs.gather('all')")
     refused = deploy(range(1, 2), "pairs")
     assert refused.wait() == 78 and "but 10 records wait in it" in refused.said(), refused.said()
-    for count, stream in (20, "pairs.filter(lambda _: False).gather('all').union(pairs)"), (30, "pairs.map(tuple)"):
-        produce(brokers, "emptied-in", WORDS)
-        new = deploy(range(2), stream)
-        new.until("all words", lambda count=count: len(out.read()) == count)
-        assert new.end() == 0, new.said()
+    assert "deploy the former program with draining=True" in refused.said()
+    drain = deploy(range(2), "pairs.gather('all')", draining=True)
+    drain.until("the waiting words", lambda: len(out.read()) == 10)
+    assert drain.end() == 0, drain.said()
+    produce(brokers, "emptied-in", WORDS)
+    new = deploy(range(2), "pairs.map(tuple)")
+    new.until("all words", lambda: len(out.read()) == 20)
+    assert new.end() == 0, new.said()
 
 
 def test_a_shuffle_cannot_take_the_place_of_per_task_before_state(brokers, start):

@@ -221,6 +221,7 @@ SKIPPED = {
     "class": ("id,tags\n" + "1,x\n" * 37, row(id=int, tags=list[int]), "csv", "line 2", "tags", 37),
     "quote": ('id,cents\n1,"5\n' + "2,6\n" * 500, Sale, "csv", "line 2", "quote", 501),
     "json": ("1\n" + "oops\n" * 37, int, None, "line 2", "expected value", 37),
+    "type": ('{"id": 1, "cents": 2}\n' + '{"id": 1, "cents": "two"}\n' * 37, Sale, None, "line 2", "cents", 37),
     "text": (b"tea\n" + b"caf\xe9\n" * 37, str, None, "line 2", "UTF-8", 37),
 }
 
@@ -232,6 +233,15 @@ def test_skipped_rows_are_reported_for_each_file(folder, caplog, content, record
     for name in "a.csv", "b.csv":
         [warning] = until("the warning", lambda name=name: [text for text in caplog.messages if name in text])
         assert f"{name}, {line}" in warning and reason in warning and re.search(rf"\b{count}\b", warning), warning
+
+
+@pytest.mark.parametrize(
+    ("content", "format"), [("id,cents\n1,two\n1,2\n", "csv"), ('{"id": 1, "cents": "two"}\n{"id": 1, "cents": 2}\n', None)]
+)
+def test_split_errors_gets_what_does_not_fit_its_class_even_with_skip_malformed(folder, content, format):
+    assert values(folder.put(content).read(Sale, format=format, skip_malformed=True)) == [(1, 2)]
+    [error] = folder.errors
+    assert "cents" in error
 
 
 def test_an_unclosed_quote_counts_its_lines_beyond_the_limit_of_a_record(folder):

@@ -99,6 +99,8 @@ def test_a_schema_with_cycles_triggers_and_partitions_is_copied_through_kills(sh
         for _ in range(dice.randrange(5, 20)):
             change(), time.sleep(dice.random() / 10)
         assert program.end(signal.SIGKILL) == -signal.SIGKILL, program.said()
+    # The last transaction may have deleted all staff.
+    psql(shop, "INSERT INTO stores (id) VALUES (9); INSERT INTO staff VALUES (99, 9, 'last', NULL, 'x')")
     psql(shop, "UPDATE stores SET boss = boss; INSERT INTO sales (day, state, price) VALUES ('2026-02-01', 'new', 1)")
     program, expected = start(PROGRAM, shop, target), rows(shop, *TABLES)
     program.until("the copy", lambda: rows(target, *TABLES) == expected or time.sleep(0.2))

@@ -131,13 +131,12 @@ def test_the_examples_in_docstrings_hold(module):
     assert results.attempted and not results.failed
 
 
-def test_the_pages_show_only_programs_that_are_tested():
+def test_the_readmes_show_only_programs_that_are_tested():
     tested = [path.read_text() for path in [*EXAMPLES.glob("*.py"), PACKAGE / "tests/test_pages.py"]]
-    pages = [ROOT / "README.md", PACKAGE / "README.md", *(ROOT / "docs/python").glob("*.md")]
+    pages = [ROOT / "README.md", PACKAGE / "README.md"]
     blocks = [(page, block) for page in pages for block in re.findall(r"```python\n(.*?)```", page.read_text(), re.DOTALL)]
-    ours = [(page, block) for page, block in blocks if not block.startswith("# PySpark")]
-    assert len(ours) >= 8
-    for page, block in ours:
+    assert blocks
+    for page, block in blocks:
         assert any(block in text for text in tested), f"{page}:\n{block}"
 
 

@@ -187,7 +187,7 @@ def test_a_function_that_hangs_after_an_outage_is_named(caplog):
     with app.start():
         store.is_away = True
         channel.push_blocking("a")
-        until("the outage", lambda: "sink `out`" in verdict())
+        until("the outage", lambda: "sink `out`" in (said := verdict()) and "refused" in said)
         store.is_away = False
         until("the stack", lambda: "in hang_once_it_is_back" in caplog.text)
         assert "operator `" in verdict()

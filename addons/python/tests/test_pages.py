@@ -1,4 +1,4 @@
-"""Runs the Python blocks of the book. `test_examples.py` covers those in docs/python, which show the first test of this file."""
+"""Runs the Python blocks of the book."""
 
 import re
 import runpy
@@ -12,41 +12,37 @@ from conftest import PACKAGE, ROOT
 
 # `make test SINCE=main` finds the pages of a test by these names.
 PAGES = [
-    "docs/cluster.md",
-    "docs/connectors/README.md",
-    "docs/connectors/kafka-hosted.md",
-    "docs/connectors/kafka-records.md",
-    "docs/connectors/kafka.md",
-    "docs/connectors/mirrors.md",
-    "docs/connectors/object-stores.md",
-    "docs/connectors/postgres-changes.md",
-    "docs/connectors/postgres.md",
-    "docs/connectors/receivers.md",
-    "docs/connectors/tables.md",
-    "docs/guide.md",
-    "docs/how-to/back-up.md",
-    "docs/how-to/change-a-program.md",
-    "docs/how-to/deploy.md",
-    "docs/how-to/get-past-a-record.md",
-    "docs/how-to/malformed-records.md",
-    "docs/how-to/personal-data.md",
-    "docs/how-to/rescale.md",
-    "docs/how-to/test.md",
-    "docs/how-to/tune.md",
-    "docs/how-to/watch.md",
-    "docs/ml/offline.md",
-    "docs/operators/calls.md",
-    "docs/operators/collections.md",
-    "docs/operators/entities.md",
-    "docs/operators/file-formats.md",
-    "docs/operators/files.md",
-    "docs/operators/output.md",
-    "docs/operators/pushes.md",
-    "docs/operators/requests.md",
-    "docs/operators/sources.md",
-    "docs/operators/windows.md",
-    "docs/state.md",
-    "docs/store.md",
+    "docs/addons/models.md",
+    "docs/addons/python.md",
+    "docs/addons/sql.md",
+    "docs/connect/README.md",
+    "docs/connect/files.md",
+    "docs/connect/kafka.md",
+    "docs/connect/object-stores.md",
+    "docs/connect/postgres-changes.md",
+    "docs/connect/postgres.md",
+    "docs/connect/pushes.md",
+    "docs/connect/your-own.md",
+    "docs/from/spark.md",
+    "docs/run/back-up.md",
+    "docs/run/backfill.md",
+    "docs/run/change-a-program.md",
+    "docs/run/clusters.md",
+    "docs/run/deploy.md",
+    "docs/run/personal-data.md",
+    "docs/run/tune.md",
+    "docs/run/watch.md",
+    "docs/start/concepts.md",
+    "docs/start/tutorial.md",
+    "docs/write/bad-records.md",
+    "docs/write/calls.md",
+    "docs/write/event-time.md",
+    "docs/write/joins.md",
+    "docs/write/operators.md",
+    "docs/write/state.md",
+    "docs/write/testing.md",
+    "docs/write/types.md",
+    "docs/write/windows.md",
 ]
 
 build = runpy.run_path(str(PACKAGE / "examples/payments.py"))["build"]
@@ -85,7 +81,7 @@ def execute(tmp_path, monkeypatch):
 
 
 def test_all_pages_with_python_are_listed():
-    pages = [str(page.relative_to(ROOT)) for page in (ROOT / "docs").rglob("*.md") if page.parent.name != "python"]
+    pages = [str(page.relative_to(ROOT)) for page in (ROOT / "docs").rglob("*.md")]
     assert set(filter(blocks_of, pages)) == set(PAGES)
 
 
@@ -102,10 +98,10 @@ def test_the_blocks_run_and_their_pipelines_open(page, execute, pond):
 @pytest.mark.parametrize(
     ("page", "function", "batches", "expected"),
     [
-        ("docs/guide.md", "totals", [[(7, 3), (7, 2)], [], [(7, 1)]], [[(7, 5)], [], [(7, 6)]]),
-        ("docs/guide.md", "jumps", [[(7, 20), (7, 30)], [(7, 900), (8, 900)]], [[], [(7, 900)]]),
-        ("docs/guide.md", "new_devices", [[(7, 100)], [(7, 100), (7, 200)]], [[(7, 100)], [(7, 200)]]),
-        ("docs/operators/windows.md", "recent", [[(7, 2)], [(7, 5)], [], [], []], [[(7, 2)], [(7, 7)], [(7, 7)], [(7, 5)], []]),
+        ("docs/start/concepts.md", "totals", [[(7, 3), (7, 2)], [], [(7, 1)]], [[(7, 5)], [], [(7, 6)]]),
+        ("docs/start/concepts.md", "jumps", [[(7, 20), (7, 30)], [(7, 900), (8, 900)]], [[], [(7, 900)]]),
+        ("docs/start/concepts.md", "new_devices", [[(7, 100)], [(7, 100), (7, 200)]], [[(7, 100)], [(7, 200)]]),
+        ("docs/write/windows.md", "recent", [[(7, 2)], [(7, 5)], [], [], []], [[(7, 2)], [(7, 7)], [(7, 7)], [(7, 5)], []]),
     ],
 )
 def test_an_operator_has_the_results_that_its_page_shows_for_rust(page, function, batches, expected, execute, pond):

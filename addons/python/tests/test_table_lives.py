@@ -230,7 +230,10 @@ def test_versions_come_from_a_field_and_a_join_that_is_added_later_gets_the_newe
 
     with Pond(table, start_ms=NOON + MINUTE) as pond:
         pond.feed("prices", [("tea", (NOON + 9, "new")), ("tea", (NOON, "old"))]).tick().stop_gracefully()
-        pond.build = lambda app: collect(timed(app, "sales").left_join_table(table(app)))
+        pond.build = joined = lambda app: collect(timed(app, "sales").left_join_table(table(app)))
+        with pytest.raises(mp.ConfigurationError, match="new source `sales` without their versions"):
+            pond.running()
+        pond.build = lambda app: (joined(app), app.accept_changed_program())
         pond.running()
         pond.crash().feed("sales", [(NOON + 8, "tea", 1), (NOON + 9, "tea", 2)]).tick()
         assert pond.crash().tick().output("out") == [("tea", (1, None)), ("tea", (2, (NOON + 9, "new")))]

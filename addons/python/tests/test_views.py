@@ -7,7 +7,7 @@ import signal
 import time
 from collections import Counter
 from dataclasses import make_dataclass
-from datetime import timedelta
+from datetime import datetime, timedelta
 from decimal import Decimal
 from typing import NamedTuple
 from uuid import UUID
@@ -405,6 +405,61 @@ def test_the_changes_of_a_view_reach_a_reader_from_their_beginning(pond, view, s
         test.tick()
     test.build = program("v", "a")
     assert test.tick().output("a") == []
+
+
+class Sale(NamedTuple):
+    sold: datetime
+
+
+class Rate(NamedTuple):
+    since: datetime
+    euros: int
+
+
+@pytest.mark.parametrize(
+    ("renamed", "refusal"),
+    [
+        ("sales time total out", "view `converted` has read `sales`, and reads `sales2` now"),
+        ("sales time total out converted", "`converted2` would join the old records of the new source `sales2`"),
+        ("sales time total out converted rates", None),
+    ],
+)
+def test_reading_a_stream_again_needs_new_views_and_new_versions(pond, renamed, refusal):
+    class Row(NamedTuple):
+        euros: int | None
+
+    def program(renamed):
+        def name(old):
+            return old + "2" * (old in renamed)
+
+        def build(app):
+            for old in renamed + ["rates.table"] * ("rates" in renamed):
+                app.removed(old)
+            rates = (
+                app.table(name("rates"), mp.Channel(), Rate)
+                .with_columns(Rate, key_type=str)
+                .versioned(0, valid_from=lambda rate: rate.since)
+            )
+            sales = app.source(name("sales"), mp.Channel[Sale]()).event_time(
+                name("time"), lambda sale: sale.sold, out_of_orderness=1
+            )
+            query = "select r.euros from sales s left join rates for system_time as of s.sold as r on r.key = 'USD'"
+            converted = app.sql(name("converted"), query, Row, sales=sales, rates=rates).events()
+            collect(app.sql(name("total"), "select sum(euros) as euros from c", c=converted).table().updates(), name("out"))
+
+        return build
+
+    test = pond(program([]), start_ms=int((NOON + timedelta(days=1)).timestamp() * 1000))
+    test.tick().stop_gracefully().build = program(renamed.split())
+    if refusal is None:
+        test.tick().feed("rates2", [("USD", Rate(NOON, 1)), ("USD", Rate(NOON + timedelta(hours=1), 2))]).tick()
+        test.feed("sales2", [Sale(NOON + timedelta(minutes=minutes)) for minutes in (30, 90)]).tick()
+        assert test.output("out2")[-1][1] == {"euros": 3}
+        return
+    with pytest.raises(mp.ConfigurationError, match=refusal):
+        test.tick()
+    test.build = program([])
+    test.tick()
 
 
 @pytest.mark.parametrize("outer", ["price", "sum(price)", "distinct price"])

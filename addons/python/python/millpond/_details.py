@@ -1,6 +1,6 @@
 """What an object has besides its fields or its plain value: a subclass, other attributes, the factory of a `defaultdict`.
 
-Details are a dict that is stored in front of the value. docs/formats.md lists its entries. Keys and sinks get the value alone.
+Details are a dict that is stored in front of the value. crates/engine/FORMAT.md lists its entries. Keys and sinks get the value alone.
 """
 
 import enum

@@ -125,6 +125,8 @@ class Step(NamedTuple):
     function: Function
     can_be_split: bool
     """Whether the user can call `split_errors` after it."""
+    enter: Callable[[int], object] = int
+    """Tells the engine that the function gets so many records next."""
 
     def of_list(self, has_keys: bool) -> OfList:
         run = self._loop(has_keys)
@@ -157,10 +159,11 @@ def _with_value(pair: tuple[Any, Any], function: Function) -> tuple[Any, Any]:
 
 def fuse(steps: Sequence[Step], *, has_keys: bool = True) -> OfList:
     """Returns a function that applies all steps to a list. Without `has_keys`, it gets the values of pairs."""
-    functions = [step.of_list(has_keys) for step in steps]
+    functions = [(step.enter, step.of_list(has_keys)) for step in steps]
 
     def run(records: list[Any]) -> list[Any]:
-        for function in functions:
+        for enter, function in functions:
+            enter(len(records))
             records = function(records)
         return records
 
@@ -200,7 +203,7 @@ def _joined(pieces: Iterable[list[Any]]) -> Generator[list[Any], None, list[Any]
 
 def _step_by_step(steps: Sequence[Step], has_keys: bool) -> InPieces:
     """Each step ends before the next begins."""
-    functions = [_in_slices(step.of_list(has_keys)) for step in steps]
+    functions = [_in_slices(fuse([step], has_keys=has_keys)) for step in steps]
 
     def run(records: list[Any]) -> Iterator[list[Any]]:
         for function in functions:
@@ -256,10 +259,18 @@ def fuse_in_pieces(steps: Sequence[Step], *, has_keys: bool, share_objects: bool
 
     def run(records: list[Any]) -> Iterator[list[Any]]:
         for part in before(records):
+            steps[at].enter(len(part))
             for piece in _flat_pieces(steps[at].function, part):
                 yield from after(piece) if after and piece else [piece]
+                steps[at].enter(0)
 
     return run
+
+
+class _Caught(NamedTuple):
+    """Passes the later steps. A `Failed` could be an ordinary record."""
+
+    failed: Failed
 
 
 def fuse_catching(steps: Sequence[Step]) -> InPieces:
@@ -267,30 +278,29 @@ def fuse_catching(steps: Sequence[Step]) -> InPieces:
 
     Empty pieces give the engine control between the results of one record.
     """
-    functions, slices = [step.of_list(has_keys=True) for step in steps], _slicer()
-
-    def descend(records: list[Any], first: int, results: list[Any]) -> Iterator[list[Any]]:
-        due = time.perf_counter() + _SLICE_SECONDS
-        for record in records:
-            parts, depth = [record], first
-            try:
-                while len(parts) == 1 and depth < len(functions):
-                    parts, depth = functions[depth](parts), depth + 1
-            except _RecordFailed as failure:
-                parts, depth = [_caught(failure)], len(functions)
-            if parts and depth < len(functions):
-                yield from descend(parts, depth, results)
-            else:
-                results += parts
-            if time.perf_counter() > due:
-                yield []
-                due = time.perf_counter() + _SLICE_SECONDS
+    # A program that asks for the records which do not fit their type gets them, even if its source would skip them.
+    steps = [step._replace(kind="parse") if step.kind == "parse_or_skip" else step for step in steps]
+    functions, slices = [(step.enter, step.of_list(has_keys=True)) for step in steps], _slicer()
 
     def run(records: list[Any]) -> Iterator[list[Any]]:
         for part in slices(records):
-            results: list[Any] = []
-            yield from descend(part, 0, results)
-            yield results
+            caught = 0
+            for enter, function in functions:
+                enter(len(part) - caught)
+                results: list[Any] = []
+                due = time.perf_counter() + _SLICE_SECONDS
+                for record in part:
+                    try:
+                        results += [record] if type(record) is _Caught else function([record])
+                    except _RecordFailed as failure:
+                        results.append(_Caught(_caught(failure)))
+                        caught += 1
+                    if time.perf_counter() > due:
+                        yield []
+                        enter(0)
+                        due = time.perf_counter() + _SLICE_SECONDS
+                part = results
+            yield [result.failed if type(result) is _Caught else result for result in part] if caught else part
 
     if steps and isinstance(steps[0].function, Reduction):
         return steps[0].function.ahead_of(run, has_keys=True, catches=True)
@@ -305,20 +315,26 @@ def _caught(failure: _RecordFailed) -> Failed:
 
 def fuse_by_record(steps: Sequence[Step], *, has_keys: bool) -> InPieces:
     """Like `fuse`, but returns a list of results for each record. Empty pieces give the engine control while it has many."""
-    functions, slices = [step.of_list(has_keys) for step in steps], _slicer()
-    ways = [(function, _in_slices(function)) for function in functions]
+    ways = [(step.enter, function, _in_slices(function)) for step in steps for function in [step.of_list(has_keys)]]
+    slices = _slicer()
     if all(step.kind in ("map", "map_values") for step in steps):
         one_each = fuse(steps, has_keys=has_keys)
         return _in_slices(lambda records: [[result] for result in one_each(records)])
 
     def run(records: list[Any]) -> Iterator[list[Any]]:
         for part in slices(records):
-            results = []
-            for record in part:
-                made = [record]
-                for at_once, in_pieces in ways:
-                    made = at_once(made) if len(made) <= _SHORT_GROUP else (yield from _joined(in_pieces(made)))
-                results.append(made)
+            results = [[record] for record in part]
+            for enter, at_once, in_pieces in ways:
+                enter(sum(map(len, results)))
+                for at, made in enumerate(results):
+                    if len(made) <= _SHORT_GROUP:
+                        results[at] = at_once(made)
+                        continue
+                    results[at] = []
+                    for piece in in_pieces(made):
+                        results[at] += piece
+                        yield []
+                        enter(0)
             yield results
 
     return run

@@ -28,8 +28,13 @@ __all__ = [
 __all__ += ["note_malformed", "save_cluster"]
 __all__ += ["next_log_record", "set_log_level", "skip_destructors_at_exit", "start", "wake_log_reader"]
 __all__ += ["Attempt", "Commit", "Connection", "Feed", "Lent", "Subscription", "check", "command", "note_fork"]
-__all__ += ["note_contested", "note_unmatched", "postgres_elements", "postgres_interval"]
+__all__ += ["Entry", "note_contested", "note_unmatched", "postgres_elements", "postgres_interval"]
 __version__: str
+
+@final
+class Entry:
+    def __new__(cls, name: str, counts_records: bool) -> Entry: ...
+    def __call__(self, /, records: int) -> None: ...
 
 @final
 class Connection:

@@ -1,4 +1,4 @@
-"""Turns a value into bytes that are equal and ordered like the values. Stored collections depend on them: see docs/formats-state.md."""
+"""Turns a value into bytes that are equal and ordered like the values. Stored collections depend on them: see crates/state/FORMAT.md."""
 
 from collections.abc import Hashable
 from dataclasses import fields, is_dataclass

@@ -7,11 +7,13 @@ from collections.abc import Callable, Mapping
 from dataclasses import dataclass, field
 from typing import Any, NamedTuple
 
-from millpond import _functions, _omitted, _version
+from millpond import _functions, _millpond, _names, _omitted, _version
 from millpond.aggregations import Aggregation
 from millpond.errors import ConfigurationError
 
 OUTPUTS = ("sink", "for_each_batch", "discard", "publish", "answer", "tables")
+# The operators without a name that can take long.
+_SHOWN = ("transform", "map_batches", "reduce_by_key", "join_table", "with_model", "for_each_batch")
 KEY_TYPES: dict[type | None, str] = {str: "str", int: "int", bytes: "bytes", object: "any", None: "any"}
 
 
@@ -128,17 +130,24 @@ class Plan:
         numbers: dict[Node, int] = {}
         compiled: list[dict[str, Any]] = []
         fused = {node.input for node in nodes if _fuses_with_input(node, readers)}
+        taken = {node.arguments.get("name", "dead_letters") for node in nodes}
         for node in nodes:
             if node in fused:
                 continue
-            arguments, first = node.arguments | {"kinds": [node.operator]}, node
+            arguments, first = node.arguments | {"kinds": [node.operator], "shown": []}, node
+            if node.operator in _SHOWN:
+                function = node.arguments.get("function")
+                name = _names.name_of(function) if callable(function) else None
+                arguments["shown"] = [(_names.unique(name or node.operator, taken), node.operator)]
             if node.operator == "functions":
                 steps, arguments["kinds"] = [node.step], [node.kind()]
                 while first.input is not None and first.input in fused:
                     first = first.input
                     steps.insert(0, first.step)
                     arguments["kinds"].insert(0, first.kind())
-                arguments["function"] = _chain(node, [step for step in steps if step is not None])
+                shown: list[tuple[str, str]] = []
+                named = [_named(step, node, taken, shown) for step in steps if step is not None]
+                arguments["function"], arguments["shown"] = _chain(node, named), shown
                 arguments["keeps_keys"] = all(step and step.kind in ("filter", "map_values") for step in steps)
                 arguments["follows_source"] = node.origin().operator == "source"
             inputs = {"input": first.input, "other": node.other} | {f"input_{at}": read for at, read in enumerate(node.more)}
@@ -172,6 +181,14 @@ def _fuses_with_input(node: Node, readers: Counter[Node]) -> bool:
             "Use the first of the two streams that it returns"
         )
     return readers[before] == 1
+
+
+def _named(step: _functions.Step, node: Node, taken: set[str], shown: list[tuple[str, str]]) -> _functions.Step:
+    """Adds a function of the program to `shown`. One of the package counts for the last named part."""
+    if (name := _names.name_of(step.function)) is None:
+        return step._replace(enter=_millpond.Entry(node.last_name(), False))
+    shown.append((_names.unique(name, taken), step.kind))
+    return step._replace(enter=_millpond.Entry(shown[-1][0], True))
 
 
 def _chain(last: Node, steps: list[_functions.Step]) -> _functions.InPieces:

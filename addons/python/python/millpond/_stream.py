@@ -6,6 +6,7 @@ from collections.abc import Callable, Mapping
 from typing import Any, NoReturn
 
 from millpond import _functions, _millpond
+from millpond._names import wrapping
 from millpond._plan import Node, Plan, RowType
 from millpond.connectors import Sink
 from millpond.errors import Failed
@@ -76,7 +77,8 @@ class Stream:
         if key is not None or (value is not None and is_text):
             key_of = (lambda _: None) if key is None else _functions.checked(key, "sink")
             value_of = (lambda record: record) if value is None else _functions.checked(value, "sink")
-            node = self._step("map", lambda record: (key_of(record), value_of(record)), can_be_split=False)
+            pair = wrapping(value or key_of, lambda record: (key_of(record), value_of(record)))
+            node = self._step("map", pair, can_be_split=False)
         elif value is not None:
             node = self._step("map", value, can_be_split=False)
         elif node.arguments.get("errors") and sink._arguments["kind"] == "kafka":

@@ -199,9 +199,9 @@ class _IntakeLimits(TypedDict, total=False):
 class Intake(_IntakeLimits, total=False):
     """The options of all sources that write what they receive to the application's log.
 
-    In a cluster, records go `through` a Kafka topic instead. With `skip_malformed`, those that are no text or no JSON are counted and
-    dropped. `max_rate` is in records per second. A receiver that has failed starts again after `restart_delay` (2 s), and a stop waits
-    for it up to `stop_limit`. The book's page of settings explains the limits of blocks and groups.
+    In a cluster, records go `through` a Kafka topic instead. With `skip_malformed`, those that cannot be read as the record type are
+    counted and dropped. `max_rate` is in records per second. A receiver that has failed starts again after `restart_delay` (2 s), and a
+    stop waits for it up to `stop_limit`. The book's page of settings explains the limits of blocks and groups.
     """
 
     through: KafkaTopic | None

@@ -222,9 +222,11 @@ class StreamingContext:
             raise TypeError(f"source {name!r}: {parser.current.warnings[0]}")
         self._parsers.append(parser)
         node.arguments |= parser.current.arguments()
-        skips = format != "json" and source._arguments["skip_malformed"] and not node.key_type
-        kind = "parse_or_skip" if skips else "parse_values" if node.key_type else "parse"
+        kind = "parse_values" if node.key_type else "parse_or_skip" if source._arguments["skip_malformed"] else "parse"
         parsed = stream._step(kind, parser.read)
+        if format == "json" and not node.key_type:
+            # The checkpoints of a cluster have this kind among the steps before a shuffle.
+            parsed.arguments["counts_as"] = "parse"
         parsed.row_type = _row_type(source, record_type)
         parsed.routes = (route,) if route else ()
         return DStream(self._plan, parsed)
@@ -241,8 +243,9 @@ class StreamingContext:
         *,
         key: str | None = None,
     ) -> Table[Any, T]:
-        """Reads a compacted topic, and keeps the newest row of each key as the state `NAME.table`. A tombstone removes its row.
+        """Reads a compacted topic or another source, and keeps the newest row of each key as the state `NAME.table`.
 
+        A tombstone removes its row.
         Keys are `str`, unless the source is the result of `records(key_type)` or of `debezium()`. A `Channel` or a `Queue` must get
         pairs of a key and a row or None. A `PostgresSource` of one table has its primary key. A `FileSource` needs the name
         of the field that is the `key`.
@@ -301,7 +304,8 @@ class StreamingContext:
     def dead_letters(self, at_most: int = 10) -> DStream[DeadLetter]:
         """Returns the input records that make a batch fail, and lets the batch go on without them. Write them to a sink.
 
-        It covers all functions, also those with state, except for a `RetryError`. Each record comes exactly once, and changes no state.
+        It covers all functions, also those with state, except for a `RetryError`. Each record comes exactly once.
+        One that fails when it arrives changes no state.
         To find it, the engine computes its batch about twenty more times, so use `split_errors` for frequent failures. The application
         still stops if more than `at_most` records of a batch fail, for each interval in which they have arrived.
         """

@@ -8,6 +8,7 @@ from millpond import _functions
 from millpond._collecting import best, lending
 from millpond._distinct import distinct, watch
 from millpond._functions import State, checked
+from millpond._names import wrapping
 from millpond._outside import Calling
 from millpond._plan import Node, reducer
 from millpond._types import Duration, milliseconds
@@ -83,7 +84,7 @@ class EventStream[T](Calling):
     def key_by[K](self, function: Callable[[T], K]) -> EventStream[tuple[K, T]]:
         """Makes each record the value of the key that a function returns for it."""
         checked(function, "key_by")
-        return self.map(lambda record: (function(record), record))
+        return self.map(wrapping(function, lambda record: (function(record), record)))
 
     def map_values[K, V, U](self: EventStream[tuple[K, V]], function: Callable[[V], U]) -> EventStream[tuple[K, U]]:
         """Replaces the value of each pair."""

@@ -31,8 +31,8 @@ class KafkaRecord(NamedTuple):
 class KafkaSource(Source):
     """The committed records of some `topics`, or of all whose names match a regular expression, the `pattern`.
 
-    `starting_offsets` counts only at the first start. With `skip_malformed`, values that are no UTF-8 or no JSON are counted and
-    dropped; otherwise they are errors. `max_rate_per_partition` is in records per second. `broker_timeout` limits the wait
+    `starting_offsets` counts only at the first start. With `skip_malformed`, values that cannot be read as the record type are
+    counted and dropped; otherwise they are errors. `max_rate_per_partition` is in records per second. `broker_timeout` limits the wait
     for brokers that are away.
 
     If the broker no longer has unread records, the pipeline stops; with `on_data_loss="skip"` it counts them and continues.

@@ -16,7 +16,7 @@ from millpond.connectors import Intake, Path, Settings, Source, as_list, as_text
 
 
 class HttpSource(Source):
-    """Server-sent events, or the lines of an endless response. Events with ids count exactly once.
+    """Server-sent events, or the lines of an endless response. Events with ids count exactly once if the server honours `Last-Event-ID`.
 
     The source connects again after `idle_limit` without a byte, by default 90 seconds.
     """

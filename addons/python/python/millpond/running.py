@@ -33,6 +33,7 @@ class Progress(NamedTuple):
     planned_ms: int
     """The newest batch in the log."""
     records: int
+    """The records that were read, including those that are not committed yet."""
     batches: int
     recoveries: int
     state_bytes: int

@@ -10,6 +10,7 @@ from typing import TYPE_CHECKING, Any, Literal, overload
 from millpond import _batches, _codec, _functions, _held, _millpond, _sql, _states, _table_keys, _types, tables
 from millpond._collecting import Collecting
 from millpond._functions import State, checked
+from millpond._names import wrapping
 from millpond._outside import Outside
 from millpond._plan import Node, key_type_name, reducer
 from millpond._stream import refuse_attribute
@@ -114,7 +115,7 @@ class DStream[T](Outside[T], Collecting[T]):
     def key_by[K](self, function: Callable[[T], K]) -> DStream[tuple[K, T]]:
         """Makes each record the value of the key that a function returns for it."""
         checked(function, "key_by")
-        pairs = self.map(lambda record: (function(record), record))
+        pairs = self.map(wrapping(function, lambda record: (function(record), record)))
         pairs._node.keyed_by = function
         return pairs
 
@@ -125,7 +126,9 @@ class DStream[T](Outside[T], Collecting[T]):
     def flat_map_values[K, V, U](self: DStream[tuple[K, V]], function: Callable[[V], Iterable[U]]) -> DStream[tuple[K, U]]:
         """Replaces each pair by one pair for each value that a function returns."""
         checked(function, "flat_map_values")
-        return self.flat_map(lambda pair: [(pair[0], value) for value in _functions.in_order(function(pair[1]))])
+        return self.flat_map(
+            wrapping(function, lambda pair: [(pair[0], value) for value in _functions.in_order(function(pair[1]))])
+        )
 
     def split_errors(self) -> tuple[DStream[T], DStream[Failed]]:
         """Returns this stream, and a second one with the records whose function has raised an exception.
@@ -161,7 +164,7 @@ class DStream[T](Outside[T], Collecting[T]):
             return self._with_model(
                 model, lambda one: _batches.of_arrow(function, schema, one), shape=_batches.shape_of(schema), max_rows=max_rows
             )
-        return self._then("map_batches", function=call, shape=_batches.shape_of(schema), max_rows=max_rows)
+        return self._then("map_batches", function=wrapping(function, call), shape=_batches.shape_of(schema), max_rows=max_rows)
 
     # Whole batches.
 
@@ -175,7 +178,7 @@ class DStream[T](Outside[T], Collecting[T]):
         def of_batch(records: list[T]) -> list[U]:
             return list(_functions.in_order(function(records))) if records or every_batch else []
 
-        return self._then("transform", function=of_batch, every_batch=every_batch)
+        return self._then("transform", function=wrapping(function, of_batch), every_batch=every_batch)
 
     @overload
     def sql[U](
@@ -275,9 +278,13 @@ class DStream[T](Outside[T], Collecting[T]):
         """Like `join`, and pairs all values that have no partner with None."""
         return self._join(other, match_none, keeps_left=True, keeps_right=True)
 
-    def to_table[K, V](self: DStream[tuple[K, V | None]], name: str) -> tables.Table[K, V]:
+    @overload
+    def to_table[K, V](self: DStream[tuple[K, V | None]], name: str) -> tables.Table[K, V]: ...
+    @overload
+    def to_table[K, V](self: DStream[tuple[K, V]], name: str) -> tables.Table[K, V]: ...
+    def to_table(self: DStream[Any], name: str) -> tables.Table[Any, Any]:
         """Keeps the newest value of each key as state. None removes its key."""
-        table: tables.Table[K, V] = tables.Table(self, name)
+        table: tables.Table[Any, Any] = tables.Table(self, name)
         table._node.pairs = self._node
         return table
 
@@ -403,7 +410,7 @@ class DStream[T](Outside[T], Collecting[T]):
                 "and split_errors may stand between them. Joins with tables can follow it"
             )
         self._node.split_unless(lambda record: _types.epoch_ms(time(record)) is not None)
-        pairs = self._step("map", lambda record: (_types.epoch_ms(time(record)), record), can_be_split=False)
+        pairs = self._step("map", wrapping(time, lambda record: (_types.epoch_ms(time(record)), record)), can_be_split=False)
         timed = self._of(pairs)._then(
             "event_time",
             name=name,
@@ -604,4 +611,4 @@ class DStream[T](Outside[T], Collecting[T]):
                 more = [f"... {len(records) - first} more"] if len(records) > first else []
                 print(f"-- {datetime.fromtimestamp(time_ms / 1000)} --", *map(repr, records[:first]), *more, sep="\n", flush=True)
 
-        self.for_each_batch(show)
+        self.for_each_batch(wrapping(print, show))
