@@ -5,7 +5,7 @@ use std::path::Path;
 
 /// A fenced code block.
 pub(crate) struct Block {
-    /// Page and line: `how-to/tune.md:12`.
+    /// Page and line: `run/tune.md:12`.
     pub(crate) place: String,
     /// The text after the opening fence: `rust,no_run`.
     pub(crate) kind: String,

@@ -1,4 +1,4 @@
-//! Runs the program that begins at a line of the book: `book tutorial.md:10`.
+//! Runs the program that begins at a line of the book: `book start/tutorial.md:10`.
 
 use std::env;
 use std::process::{ExitCode, Termination};

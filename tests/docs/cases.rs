@@ -1,4 +1,4 @@
-//! Checks numbered cases such as `H16` and `F12`: each hard case has an entry in `docs/cases.md`, and each case has a test with its number.
+//! Checks numbered cases such as `H16` and `F12`: each hard case has an entry in `tests/CASES.md`, and each case has a test with its number.
 
 use std::collections::BTreeSet;
 
@@ -83,7 +83,7 @@ fn hard_cases_have_an_entry_and_cited_cases_have_a_test() {
     // A doc test has no name, so the line that introduces it has the number.
     let before_doc_tests = sources.iter().flat_map(|source| source.rsplit("\n///\n/// ```compile_fail").skip(1));
     tested.extend(before_doc_tests.filter_map(|text| text.lines().last()).flat_map(cited));
-    let page = std::fs::read_to_string(root().join("docs/cases.md")).expect("the page");
+    let page = std::fs::read_to_string(root().join("tests/CASES.md")).expect("the page");
     let entries: BTreeSet<&str> =
         page.lines().filter_map(|line| line.strip_prefix("- **")?.split('*').next()).collect();
     assert_eq!(entries, tested.iter().map(String::as_str).filter(|number| is_hard_case(number)).collect());

@@ -4,7 +4,6 @@
 
 mod cases;
 mod layers;
-mod settings;
 
 use std::collections::BTreeSet;
 use std::fs;
@@ -12,6 +11,23 @@ use std::path::{Path, PathBuf};
 
 /// The folders of the crates that users build.
 const PRODUCT: [&str; 3] = ["crates", "connectors", "addons"];
+
+/// The documents outside of the book and the gallery.
+const BESIDE_THE_CODE: [&str; 13] = [
+    "README.md",
+    "CONTRIBUTING.md",
+    "CHANGELOG.md",
+    "benches/README.md",
+    "connectors/DECISIONS.md",
+    "crates/engine/DECISIONS.md",
+    "crates/engine/FORMAT.md",
+    "crates/state/DECISIONS.md",
+    "crates/state/FORMAT.md",
+    "crates/wal/FORMAT.md",
+    "ops/README.md",
+    "tests/CASES.md",
+    "tests/README.md",
+];
 
 fn root() -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).parent().expect("the workspace").to_owned()
@@ -25,8 +41,7 @@ struct Document {
 
 fn documents() -> Vec<Document> {
     let root = root();
-    let mut paths: Vec<PathBuf> =
-        ["README.md", "CONTRIBUTING.md", "CHANGELOG.md", "ops/README.md"].map(|name| root.join(name)).into();
+    let mut paths: Vec<PathBuf> = BESIDE_THE_CODE.map(|name| root.join(name)).into();
     paths.extend(files(&root.join("docs"), "md"));
     paths.extend(files(&root.join("examples/gallery"), "md"));
     let document = |path: PathBuf| Document { text: fs::read_to_string(&path).expect("a document"), path };
@@ -209,16 +224,16 @@ fn commit_hashes(text: &str) -> Vec<&str> {
 }
 
 #[test]
-fn only_the_pages_for_upgrades_and_formats_name_commits() {
+fn only_the_page_for_upgrades_names_commits() {
     assert_eq!(commit_hashes("[a release](a.md#from-581ced1) defaced 1000000 rows of `fdf0251`"), ["fdf0251"]);
     let mut found = Vec::new();
     for Document { path, text } in documents() {
         let Ok(page) = path.strip_prefix(root().join("docs")).map(Path::to_string_lossy) else { continue };
-        if page != "upgrading.md" && !page.starts_with("formats") {
+        if page != "run/upgrade.md" {
             found.extend(commit_hashes(&text).iter().map(|hash| format!("{page}: {hash}")));
         }
     }
-    assert!(found.is_empty(), "link to a section of upgrading.md instead: {found:#?}");
+    assert!(found.is_empty(), "link to a section of run/upgrade.md instead: {found:#?}");
 }
 
 /// Returns the anchor that GitHub generates for a heading.

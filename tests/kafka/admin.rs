@@ -7,6 +7,7 @@ use std::task::{Context, Poll, Wake, Waker};
 use std::thread::{self, Thread};
 use std::time::Duration;
 
+use millpond_chaos::broker::KafkaBroker;
 use rdkafka::admin::{
     AdminClient, AdminOptions, ConfigSource, NewPartitions, NewTopic, ResourceSpecifier, TopicReplication,
 };
@@ -14,6 +15,8 @@ use rdkafka::client::DefaultClientContext;
 use rdkafka::consumer::{BaseConsumer, Consumer};
 use rdkafka::error::KafkaError;
 use rdkafka::{ClientConfig, Offset, TopicPartitionList};
+
+use crate::input::eventually;
 
 const LIMIT: Duration = Duration::from_secs(20);
 
@@ -92,6 +95,14 @@ pub(crate) fn own_setting(brokers: &str, topic: &str, key: &str) -> Option<Strin
 pub(crate) fn replicas(brokers: &str, topic: &str) -> usize {
     let consumer: BaseConsumer = ClientConfig::new().set("bootstrap.servers", brokers).create().expect("a consumer");
     consumer.fetch_metadata(Some(topic), LIMIT).expect("metadata").topics()[0].partitions()[0].replicas().len()
+}
+
+/// Waits until the decided transaction of an id has all its markers. Kafka confirms a commit or an abort before that.
+pub(crate) fn await_markers(broker: &KafkaBroker, id: &str) {
+    eventually("the markers", || {
+        let open = broker.open_transactions().expect("an answer");
+        open.iter().all(|open| open.transactional_id != id || open.state == "Ongoing").then_some(())
+    });
 }
 
 /// Returns the committed offset of a group, or `None` if there is none.

@@ -119,12 +119,12 @@ fn ranges_of_several_partitions_are_partitions_in_the_order_given_and_join_with_
 fn aborted_records_inside_of_a_range_are_not_read() {
     let topic = topic_of(1);
     write(&topic, 0, &["a"]);
-    let mut aborted =
-        Transaction::begin(brokers(), &unique_name("abort"), Duration::from_secs(30)).expect("a transaction");
+    let id = unique_name("abort");
+    let mut aborted = Transaction::begin(brokers(), &id, Duration::from_secs(30)).expect("a transaction");
     aborted.produce(&topic, [Outgoing::value("never").partition(0)]).expect("a record");
     aborted.abort().expect("an abort");
+    admin::await_markers(KafkaBroker::shared(), &id);
     write(&topic, 0, &["b"]);
-    // The broker confirms an abort before it has written the marker, so `b` and the marker come in any order.
     assert_eq!(all(&topic, 0..4), ["a", "b"]);
     assert_eq!(all(&topic, 1..2), Vec::<String>::new());
 }

@@ -29,6 +29,7 @@ fn a_batch_and_its_cursor_are_committed_and_found_by_the_next_start() {
     output.batch(1000, &[("a", "1"), ("b", "2")]).expect("a batch");
     output.batch(2000, &[("a", "3")]).expect("a batch");
     assert_eq!(seen(brokers(), &topic), ["a=1", "a=3", "b=2"]);
+    admin::await_markers(KafkaBroker::shared(), &app);
     let mut again = Output::new(&app, "counts", sink(&topic));
     assert_eq!(again.peek().expect("a peek"), Some(cursor(2000, &[("a", "3")])));
     assert_eq!(again.fence().expect("a fence"), Some(cursor(2000, &[("a", "3")])));
@@ -132,6 +133,7 @@ fn offsets_and_cursor_are_atomic() {
     output.sink.abort().expect("an abort");
     assert_eq!(admin::group_offset(brokers(), &group, &input_topic, 0), None, "nor after an abort");
     output.batch_from(1000, &[("a", "1")], &positions(last)).expect("a batch");
+    admin::await_markers(KafkaBroker::shared(), &app);
     assert_eq!(admin::group_offset(brokers(), &group, &input_topic, 0), Some(10));
     assert_eq!(seen(brokers(), &out), ["a=1"]);
 }
@@ -152,8 +154,10 @@ fn h6_offsets_may_move_backward_while_a_sink_catches_up() {
     let mut output = Output::new(&app, "out", sink(&out));
     output.open().expect("a start");
     output.batch_from(1000, &[], &eight).expect("a batch");
+    admin::await_markers(KafkaBroker::shared(), &app);
     assert_eq!(admin::group_offset(brokers(), &group, &input_topic, 0), Some(8));
     output.batch_from(2000, &[], &five).expect("a batch");
+    admin::await_markers(KafkaBroker::shared(), &app);
     assert_eq!(admin::group_offset(brokers(), &group, &input_topic, 0), Some(5));
     // The cursor does not move backward.
     assert_eq!(Output::new(&app, "out", sink(&out)).open().expect("a start"), 2000);

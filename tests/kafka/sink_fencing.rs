@@ -11,6 +11,7 @@ use millpond_connector::inspect::Inspect as _;
 use millpond_kafka::InspectKafka;
 use millpond_kafka::{KafkaSink, Partitioner};
 
+use crate::admin::await_markers;
 use crate::input::{eventually, expect_error};
 use crate::output::{Output, batch_of, seen, topic};
 
@@ -31,9 +32,11 @@ fn h2_a_peek_shuts_out_nobody() {
     // During a batch of the successor.
     successor.write(2000, &[("a", "2")]).expect("output");
     let mut zombie = Output::new(&app, "counts", sink(&topic));
+    await_markers(KafkaBroker::shared(), &app);
     assert_eq!(batch_of(zombie.peek().expect("a peek")), 1000);
     successor.prepare(2000, &[("a", "2")]).expect("prepared");
     successor.sink.commit().expect("nobody was harmed");
+    await_markers(KafkaBroker::shared(), &app);
     assert_eq!(batch_of(zombie.peek().expect("a peek")), 2000);
     successor.batch(3000, &[("a", "3")]).expect("a batch");
     assert_eq!(seen(brokers(), &topic), ["a=1", "a=2", "a=3"]);
@@ -89,6 +92,7 @@ fn all_sinks_of_a_cluster_share_one_transaction() {
     second.write(3000, &[("b", "x")]).expect("output");
     first.sink.abort().expect("an abort");
     second.sink.abort().expect("the other finds it done");
+    await_markers(KafkaBroker::shared(), &app);
     // A recovery includes all sinks: both are called again, in order.
     for output in [&mut first, &mut second] {
         assert_eq!(batch_of(output.peek().expect("a peek")), 2000);
@@ -229,13 +233,14 @@ fn a_batch_that_outlasts_its_transaction_is_told_from_another_process() {
     let mut errors = Vec::new();
     for _ in 0..2 {
         output.open().expect("a start");
+        let before = seen_open(&topic);
         output.write(1000, &[("a", "1")]).expect("output");
         let is_open = || {
             let open = KafkaBroker::shared().open_transactions().expect("an answer");
             open.iter().any(|transaction| transaction.transactional_id == app)
         };
-        eventually("the transaction is open", || is_open().then_some(()));
-        eventually("the broker aborts it", || (!is_open()).then_some(()));
+        eventually("the marker of the abort", || (seen_open(&topic) > before).then_some(()));
+        eventually("the end of the transaction", || (!is_open()).then_some(()));
         errors.push(expect_error(output.prepare(1000, &[("a", "1")]).and_then(|()| output.sink.commit())));
     }
     assert_eq!((errors[0].kind(), errors[1].kind()), (ErrorKind::Retry, ErrorKind::Configuration), "{errors:?}");

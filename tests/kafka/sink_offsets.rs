@@ -35,6 +35,7 @@ fn the_consumer_group_of_the_applications_name_is_left_alone() {
     let mut output = Output::new(&app, "out", sink(brokers, &out));
     output.open().expect("a start");
     output.batch_from(1000, &[], &positions).expect("a batch");
+    admin::await_markers(KafkaBroker::shared(), &app);
     assert_eq!(admin::group_offset(brokers, &app, &input, 0), None, "it may be that of the service before");
     assert_eq!(admin::group_offset(brokers, &format!("{app}.millpond"), &input, 0), Some(1));
 }

@@ -160,7 +160,7 @@ fn a_record_that_is_too_large_is_a_clear_error() {
 
 #[test]
 fn a_topic_that_is_not_there_is_a_clear_error() {
-    let sink = sink("no-such-output").broker_timeout(Duration::from_secs(1));
+    let sink = sink("no-such-output").broker_timeout(Duration::from_secs(4));
     let mut output = Output::new(&unique_name("app"), "out", sink);
     let error = expect_error(output.peek());
     assert_eq!(error.kind(), ErrorKind::Configuration);

@@ -112,6 +112,8 @@ fn a_topic_of_a_pattern_that_was_read_to_its_end_may_be_deleted_or_made_again_du
     assert!(incidents.counted().iter().any(|noted| noted.kind == Incident::UnknownPosition));
     eventually("a plan without the topic", || (input.plan().expect("a plan").positions.len() == 3).then_some(()));
     assert_eq!(input.events(), Vec::<String>::new(), "no error");
+    let reported = format!("{:?}", incidents.counted());
+    assert!(reported.contains(&format!("topic {goes} was deleted during downtime")), "{reported}");
     write(&stays, &["on"]);
     assert_eq!(input.take(1), ["on"]);
 
@@ -125,7 +127,7 @@ fn a_topic_of_a_pattern_that_was_read_to_its_end_may_be_deleted_or_made_again_du
     assert!(error.to_string().contains(&format!("topic {unread} is gone")), "{error}");
 }
 
-/// Returns whether a position is the end of its partition (docs/formats.md).
+/// Returns whether a position is the end of its partition (crates/engine/FORMAT.md).
 fn is_at_end(position: &[u8]) -> bool {
     position[1] == 2
 }

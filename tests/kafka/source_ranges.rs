@@ -33,7 +33,7 @@ fn source(topic: &str) -> KafkaSource<Utf8> {
     KafkaSource::subscribe(brokers(), [topic]).broker_timeout(Duration::from_secs(20)).utf8()
 }
 
-/// Returns the plan that the source would write for a range of one partition (docs/formats.md).
+/// Returns the plan that the source would write for a range of one partition (crates/engine/FORMAT.md).
 fn range(like: &Plan, start: u64, end: u64, records: u64) -> Plan {
     let mut read = Writer::new();
     read.u8(1);

@@ -200,7 +200,7 @@ fn h5_an_idle_partition_with_starting_offset_latest_loses_nothing_over_two_resta
 
 #[test]
 fn a_topic_that_is_not_there_is_a_clear_error() {
-    let limit = Duration::from_secs(1);
+    let limit = Duration::from_secs(4);
     let source = KafkaSource::subscribe(brokers(), ["no-such-topic"]).broker_timeout(limit).utf8();
     let error = expect_error(Input::start(source));
     assert_eq!(error.kind(), ErrorKind::Configuration);

@@ -43,7 +43,7 @@ fn all_queries_give_what_the_model_gives() {
 }
 
 #[test]
-#[ignore = "for a release build: docs/nexmark.md has the command"]
+#[ignore = "for a release build: benches/README.md has the command"]
 fn a_million_events_give_what_the_model_and_flink_give() {
     let output = tempfile::tempdir().expect("a temporary directory");
     check(Input { events: 1_000_000, disorder: 1, batch: 10_000 }, output.path());

@@ -165,11 +165,12 @@ fn output_waits_on_the_disk_while_the_store_is_away_and_objects_have_a_sensible_
     let (context, pusher) = open(&files, "pond");
     let running = context.start().unwrap();
     server.kill();
-    for n in 1000..1400 {
-        pusher.push_blocking(n).unwrap();
+    // An object ends only with a batch, so there must be several.
+    for end in [200, 400] {
+        (800 + end..1000 + end).for_each(|n| pusher.push_blocking(n).unwrap());
+        let planned = || Ok((running.progress().records >= end).then_some(()));
+        wait_until(LIMIT, "batches without the store", planned).unwrap();
     }
-    let committed = || Ok((running.progress().records >= 400).then_some(()));
-    wait_until(LIMIT, "batches without the store", committed).unwrap();
     server.restart().unwrap();
     running.stop_gracefully().unwrap();
     let objects = server.list(&bucket, "batches-").unwrap();

@@ -49,12 +49,13 @@ impl Drop for Prometheus {
 }
 
 impl Prometheus {
-    fn start(consoles: &[SocketAddr], rules: &Path) -> Self {
+    /// A scrape that takes longer than its interval counts as a process that is gone.
+    fn start(consoles: &[SocketAddr], rules: &Path, scrape_seconds: u64) -> Self {
         let directory = tempfile::tempdir().unwrap();
         let address = TcpListener::bind("127.0.0.1:0").unwrap().local_addr().unwrap();
         let config = format!(
-            "global: {{ scrape_interval: 1s, evaluation_interval: 1s }}\nrule_files: ['{}']\nscrape_configs:\n  - job_name: \
-             millpond\n    static_configs: [{{ targets: [{}] }}]\n",
+            "global: {{ scrape_interval: {scrape_seconds}s, evaluation_interval: 1s }}\nrule_files: ['{}']\nscrape_configs:\n  \
+             - job_name: millpond\n    static_configs: [{{ targets: [{}] }}]\n",
             rules.display(),
             consoles.iter().map(|console| format!("'{console}'")).collect::<Vec<_>>().join(", ")
         );
@@ -100,7 +101,7 @@ fn prometheus_scrapes_every_metric_that_alerts_and_dashboard_name_and_no_alert_i
     let running = count_words("healthy", place.path(), &Delays::default(), &Collection::new()).unwrap();
     promtool(&["check", "metrics"], Some(&running.prometheus()));
     promtool(&["check", "rules", "alerts.yml"], None);
-    let prometheus = Prometheus::start(&[running.console_address().unwrap()], &ops("alerts.yml"));
+    let prometheus = Prometheus::start(&[running.console_address().unwrap()], &ops("alerts.yml"), 5);
 
     let alerts = std::fs::read_to_string(ops("alerts.yml")).unwrap();
     let dashboard = std::fs::read_to_string(ops("grafana.json")).unwrap();
@@ -208,7 +209,7 @@ fn cause_trouble(disk: &Path) {
     std::fs::write(&rules, faster(&std::fs::read_to_string(ops("alerts.yml")).unwrap())).unwrap();
     let all = [&failing, &stuck_sink, &no_room, &full, &damaged, &behind];
     let consoles: Vec<SocketAddr> = all.iter().map(|running| running.console_address().unwrap()).collect();
-    let prometheus = Prometheus::start(&consoles, &rules);
+    let prometheus = Prometheus::start(&consoles, &rules, 1);
     let mut wanted = vec![
         ("MillpondNoResults", "stuck"),
         ("MillpondLag", "backlog"),

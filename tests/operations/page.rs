@@ -5,7 +5,7 @@
 use std::collections::HashSet;
 use std::path::Path;
 use std::process::Command;
-use std::sync::{Arc, Condvar, Mutex, OnceLock};
+use std::sync::{Arc, Condvar, LazyLock, Mutex, OnceLock};
 
 use millpond::console::{Request, Response};
 use millpond::event::Watermarks;
@@ -16,6 +16,13 @@ use millpond_testkit::{Collection, ManualClock};
 use crate::support::*;
 
 const DARK: &str = "--blink-settings=preferredColorScheme=0";
+
+/// The script of axe-core. Its first download can take longer than a browser waits.
+static AXE: LazyLock<String> = LazyLock::new(|| {
+    let script = Command::new(concat!(env!("CARGO_MANIFEST_DIR"), "/../scripts/axe")).output().unwrap();
+    assert!(script.status.success(), "{}", String::from_utf8_lossy(&script.stderr));
+    std::fs::read_to_string(String::from_utf8(script.stdout).unwrap().trim()).unwrap()
+});
 
 /// Fraud detection on payments: two sources, some operators, two sinks.
 fn start(directory: &Path, checked: Arc<Checked>) -> Running {
@@ -80,14 +87,12 @@ impl Checked {
         let console = self.running.get().expect("it runs").console();
         let page = console.respond(&Request::get("/").with_header("Host", "localhost"));
         let page = String::from_utf8(page.body).unwrap().replace("\"events\"", "\"/events\"");
-        let script = Command::new(concat!(env!("CARGO_MANIFEST_DIR"), "/../scripts/axe")).output().unwrap();
-        assert!(script.status.success(), "{}", String::from_utf8_lossy(&script.stderr));
-        let axe = std::fs::read_to_string(String::from_utf8(script.stdout).unwrap().trim()).unwrap();
+        let axe = &*AXE;
         let checked = format!(
             r##"{page}<img src="/check/{visit}/wait" alt="" hidden><script>{axe}</script><script>
             const tags = ["wcag2a", "wcag2aa", "wcag21a", "wcag21aa", "wcag22aa", "best-practice"];
             const ready = setInterval(async () => {{
-              if (!document.querySelector("#pipeline svg")) return;
+              if (!document.querySelector("#nodes .node")) return;
               clearInterval(ready);
               const {{ violations }} = await axe.run({{ runOnly: {{ type: "tag", values: tags }} }});
               const found = violations.map(({{ id, nodes }}) => `${{id}}: ${{nodes.map(node => node.target).join(" ")}}`);
@@ -104,6 +109,7 @@ impl Checked {
 }
 
 fn browse(arguments: &[&str]) -> String {
+    LazyLock::force(&AXE);
     let mut command = Command::new("chromium-headless-shell");
     let output = command.args(["--no-sandbox", "--timeout=60000"]).args(arguments).output();
     let output = output.expect("chromium-headless-shell: scripts/setup test installs it");
@@ -120,21 +126,24 @@ fn a_browser_shows_the_pipeline_and_everybody_can_read_it() {
     let pictures = std::env::var_os("MILLPOND_PICTURES");
     let batches = if pictures.is_some() { 120 } else { 15 };
     status_when(&running, "at work", |status| {
-        status["batches"].as_array().is_some_and(|all| all.len() >= batches) && !status["state"][0].is_null()
+        status["batches"].as_array().is_some_and(|all| all.len() >= batches)
+            && !status["state"][0].is_null()
+            && !status["checkpoints"][0].is_null()
     });
     let address = format!("http://{}/check/", running.console_address().unwrap());
 
     let shown = browse(&["--dump-dom", &format!("{address}first")]);
     assert!(shown.contains("· card-fraud</title>"), "{shown}");
     for part in ["payments", "customers", "known-cards", "spent-per-card", "alerts", "ledger"] {
-        assert!(shown.contains(&format!(">{part}</text>")), "the pipeline has no {part}");
+        assert!(shown.contains(&format!("{part}</b>")), "the pipeline has no {part}");
     }
     for (what, part) in [
         ("phases of batches", "<rect class=\"compute\""),
         ("checkpoints", "<rect class=\"checkpoint\""),
-        ("the cost of a crash", "A restart would take"),
-        ("keys of operators", "<td class=\"\">spent-per-card</td>"),
-        ("event time", "<td class=\"\">login-time</td>"),
+        ("the cost of a crash", "A restart would compute"),
+        ("keys of operators", "<td class=\"name\">spent-per-card</td>"),
+        ("event time", "<td class=\"name\">login-time</td>"),
+        ("a function", "filter at operations/page.rs:"),
         ("the start", "the first start"),
     ] {
         assert!(shown.contains(part), "the page does not show {what}: {shown}");

@@ -91,12 +91,20 @@ fn a_read_only_server_is_waited_for_and_then_named() {
 #[test]
 fn another_session_that_locks_the_table_delays_the_rows_and_loses_none() {
     let database = Database::with("CREATE TABLE out (value bigint)");
-    let writer = Writer::start(database.sink("out").statement_timeout(Duration::from_millis(300))).unwrap();
+    let writer = Writer::start(database.sink("out").statement_timeout(Duration::from_secs(3))).unwrap();
+    let pids =
+        |kind: &str| database.query(&format!("SELECT pid FROM pg_locks WHERE relation = 'out'::regclass AND {kind}"));
+    let first = |kind: &str| wait_until(LIMIT, kind, || Ok(pids(kind).lines().next().map(str::to_owned))).unwrap();
     std::thread::scope(|scope| {
-        scope.spawn(|| database.query("BEGIN; LOCK TABLE out; SELECT pg_sleep(1); COMMIT"));
-        let locked = "SELECT count(*) FROM pg_locks WHERE relation = 'out'::regclass AND mode = 'AccessExclusiveLock'";
-        wait_until(LIMIT, "the lock", || Ok((database.query(locked) != "0\n").then_some(()))).unwrap();
+        scope.spawn(|| {
+            database.server.query(&database.name, "BEGIN; LOCK TABLE out; SELECT pg_sleep(120)").unwrap_err()
+        });
+        let holder = first("granted AND mode = 'AccessExclusiveLock'");
         push(&writer, 0..10);
+        let waiter = first("NOT granted");
+        let has_left = || Ok(pids("NOT granted").lines().all(|pid| pid != waiter).then_some(()));
+        wait_until(LIMIT, "the timeout", has_left).unwrap();
+        database.query(&format!("SELECT pg_terminate_backend({holder})"));
         wait_for_rows(10, || Some(database.query(ROWS)));
     });
     writer.running.stop_gracefully().unwrap();

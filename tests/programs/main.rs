@@ -80,13 +80,14 @@ fn the_program_of_the_readme_counts_words_without_a_server_and_tells_systemd_how
     let path = folder.path().join("notify");
     let socket = UnixDatagram::bind(&path).unwrap();
     socket.set_read_timeout(Some(std::time::Duration::from_secs(60))).unwrap();
-    let hear = |wanted: &str| {
+    // The socket holds only a few messages, and then its sender waits.
+    let (sender, messages) = std::sync::mpsc::channel();
+    std::thread::spawn(move || {
         let mut message = [0; 64];
-        until(wanted, || {
-            let length = socket.recv(&mut message).unwrap();
-            (&message[..length] == wanted.as_bytes()).then_some(())
-        });
-    };
+        while socket.recv(&mut message).is_ok_and(|length| sender.send(message[..length].to_vec()).is_ok()) {}
+    });
+    let hear =
+        |wanted: &str| until(wanted, || messages.try_iter().any(|heard| heard == wanted.as_bytes()).then_some(()));
     let environment = [("NOTIFY_SOCKET", path.display().to_string()), ("WATCHDOG_USEC", "200000".into())];
     let program = Program::start_in(folder.path(), "word_count", &[], &environment);
     hear("READY=1");

@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use millpond::receivers::HttpSource;
 use millpond::source::DataLoss;
-use millpond_chaos::{LIMIT, wait_until};
+use millpond_chaos::LIMIT;
 
 use crate::Copy;
 
@@ -35,32 +35,31 @@ fn answer(stream: &mut TcpStream, kind: &str, text: &str) {
 
 #[test]
 fn events_with_ids_come_once_over_broken_and_silent_connections_and_restarts() {
-    let (url, requests) = server();
-    let copy = Copy::new();
-    let source =
-        || HttpSource::get(&url).header("authorization", "Bearer x").idle_limit(Duration::from_millis(300)).utf8();
-    let running = copy.start(source());
-    let (request, mut stream) = requests.recv_timeout(LIMIT).unwrap();
-    assert!(request.contains("authorization: bearer x") && !request.contains("last-event-id"), "{request}");
-    answer(&mut stream, "text/event-stream", "retry: 1\n\nid: 1\ndata: one\n\nid: 2\ndata: two\n\nid: 3\ndata: cut o");
-    drop(stream);
-    let (request, mut silent) = requests.recv_timeout(LIMIT).unwrap();
-    assert!(request.contains("last-event-id: 2"), "{request}");
-    answer(&mut silent, "text/event-stream", "id: 3\ndata: three\n\n");
-    // It stays open, but says nothing.
-    let (request, mut stream) = requests.recv_timeout(LIMIT).unwrap();
-    assert!(request.contains("last-event-id: 3"), "{request}");
-    answer(&mut stream, "text/event-stream", "id: 4\ndata: four\n\n");
-    copy.wait_for(&["one", "two", "three", "four"]);
-    running.stop_gracefully().unwrap();
-    drop((stream, silent));
-    let running = copy.start(source());
-    let last = |(request, stream): (String, TcpStream)| request.contains("last-event-id: 4").then_some(stream);
-    let mut stream =
-        wait_until(LIMIT, "a request for the rest", || Ok(requests.try_recv().ok().and_then(last))).unwrap();
-    answer(&mut stream, "text/event-stream; charset=utf-8", "id: 5\ndata: five\n\n");
-    copy.wait_for(&["one", "two", "three", "four", "five"]);
-    running.stop_gracefully().unwrap();
+    let ((url, requests), copy) = (server(), Copy::new());
+    // The source asks again whenever an answer is late, so an answer depends only on its request.
+    thread::spawn(move || {
+        let mut silent = Vec::new();
+        for (request, mut stream) in requests {
+            let header = |name: &str| request.lines().find_map(|line| line.strip_prefix(name));
+            let id = header("last-event-id: ");
+            let reply = match (header("authorization: bearer "), id) {
+                (Some("old"), None) => events("retry: 1\n\nid: 1\ndata: one\n\nid: 2\ndata: two\n\nid: 3\ndata: cut o"),
+                (Some("old"), Some("2")) => events("id: 3\ndata: three\n\n"),
+                (Some("old"), Some("3")) => events("id: 4\ndata: four\n\n"),
+                (Some("new"), Some("4")) => ok("text/event-stream; charset=utf-8", "id: 5\ndata: five\n\n"),
+                (_, None) => events("data: from the beginning\n\n"),
+                _ => events(""),
+            };
+            let _ = write!(stream, "HTTP/1.1 {reply}");
+            // The first connection breaks. The others stay open, but say nothing.
+            silent.extend(id.map(|_| stream));
+        }
+    });
+    let all = ["one", "two", "three", "four", "five"];
+    for (login, expected) in [("Bearer old", &all[..4]), ("Bearer new", &all[..])] {
+        let source = HttpSource::get(&url).header("authorization", login).idle_limit(Duration::from_millis(300));
+        copy.finish(copy.start(source.utf8()), expected);
+    }
 }
 
 #[test]

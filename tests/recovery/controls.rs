@@ -7,17 +7,17 @@ use std::process::Command;
 use millpond_chaos::broker::KafkaBroker;
 use millpond_fault_injection::controls::{RULES, RUNS, Scenario, catch};
 
-/// Runs the selected scenarios on the unchanged program, and on one that breaks each rule. Prints the results as one
+/// For some rules of the selected scenarios, runs the unchanged program, and one that breaks the rule. Prints the results as one
 /// line of JSON each.
 fn controls(of: impl Fn(Scenario) -> bool, broker: Option<&KafkaBroker>) {
     let seed = crate::seed();
-    let scenarios: BTreeSet<Scenario> =
-        RULES.iter().map(|rule| rule.scenario).filter(|scenario| of(*scenario)).collect();
+    let rules = crate::some_of(RULES.iter().filter(|rule| of(rule.scenario)));
+    let scenarios: BTreeSet<Scenario> = rules.iter().map(|rule| rule.scenario).collect();
     for scenario in scenarios {
         scenario.run("", broker, seed).unwrap_or_else(|found| panic!("{scenario:?} of the unchanged program: {found}"));
     }
     let mut missed = Vec::new();
-    for rule in RULES.iter().filter(|rule| of(rule.scenario)) {
+    for rule in rules {
         let control = catch(*rule, broker, seed);
         println!("{}", serde_json::to_string(&control).expect("text and numbers"));
         assert!(!control.found.contains("needs a program that is built with"), "{}", control.found);

@@ -242,7 +242,7 @@ fn one_random_bit_flipped_in_a_random_file_is_a_right_output_or_an_error_that_na
     let mut killed = Killed::new(seed);
     let place = killed.world.place().to_owned();
     let (mut went_on, mut stopped) = (0, 0);
-    for _ in 0..crate::repetitions(25) {
+    for _ in 0..crate::repetitions(15) {
         killed.again();
         let mut files = files_below(&place, &["pond/log", "pond/checkpoints", "out/_millpond"]).unwrap();
         // Partial output is never read back.

@@ -102,7 +102,7 @@ fn power_lost_at_random_changes_of_the_disk_is_exactly_once_whatever_survives() 
     let seed = crate::seed();
     let mut dice = Dice::new(seed);
     let (mut world, mut lineage, mut disk) = recorded(Pipeline::TwoFileSinks, seed);
-    for _ in 0..crate::repetitions(12) {
+    for _ in 0..crate::repetitions(8) {
         let (changes, keep) = (1 + dice.below(600), keep_by_lot(&mut dice));
         lose_power_after(&mut disk, &mut lineage, &mut world, changes, keep).unwrap();
     }

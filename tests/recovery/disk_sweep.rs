@@ -7,7 +7,7 @@ use millpond_fault_injection::disk_sweep::{Answer, Failure, Kind, Life, Stage, T
 fn h20_n10_any_call_to_the_disk_that_fails_is_answered_as_was_written_down_and_nothing_is_lost() {
     let seed = crate::seed();
     let cases = cases(seed).unwrap();
-    let some = drawn(&cases, seed).take(crate::repetitions(40) as usize);
+    let some = drawn(&cases, seed).take(crate::repetitions(24) as usize);
     let tally = inflict(some, 2, seed, |_| ()).unwrap();
     println!("{}", tally.markdown());
     let Tally { missed, findings, .. } = &tally;

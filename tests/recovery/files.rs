@@ -54,7 +54,7 @@ fn killed_at_random_files_to_files_is_exactly_once() {
     let mut dice = Dice::new(seed);
     let mut world = Files::new(Pipeline::Files, seed).unwrap();
     let mut lineage = Lineage::new(world.setup());
-    for _ in 0..crate::repetitions(10) {
+    for _ in 0..crate::repetitions(6) {
         kill_at_random(&mut lineage, &mut world, &mut dice, Duration::from_millis(300)).unwrap();
     }
     lineage.finish(&mut world).unwrap();

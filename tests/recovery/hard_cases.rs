@@ -62,7 +62,7 @@ fn a_panic_in_a_function_of_the_program_stops_it_by_name_and_the_corrected_progr
     let mut process = lineage.start("").unwrap();
     assert_eq!(process.wait(LIMIT).unwrap(), Ended::Failed, "{}", process.said());
     let said = process.said();
-    assert!(said.contains("operator `lines.filter`, batch") && said.contains("panicked: poison"), "{said}");
+    assert!(said.contains("operator `filter at ") && said.contains("panicked: poison"), "{said}");
     lineage.setup_mut().poison = Poison::None;
     lineage.finish(&mut world).unwrap();
 }
@@ -80,7 +80,7 @@ fn h10_a_batch_that_fails_while_a_checkpoint_is_being_published_goes_back_to_tha
     assert_eq!(process.wait(LIMIT).unwrap(), Ended::Failed, "{}", process.said());
     // The message contains the cause, not a failure of the recovery.
     let said = process.said();
-    assert!(said.contains("operator `lines.filter`, batch") && said.contains("panicked: poison"), "{said}");
+    assert!(said.contains("operator `filter at ") && said.contains("panicked: poison"), "{said}");
     lineage.setup_mut().poison = Poison::None;
     lineage.finish(&mut world).unwrap();
 }

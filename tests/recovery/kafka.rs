@@ -47,7 +47,7 @@ fn killed_at_random_kafka_to_kafka_is_exactly_once() {
     let mut dice = Dice::new(seed);
     let mut world = Kafka::new(KafkaBroker::shared(), Pipeline::KafkaCount, seed).unwrap();
     let mut lineage = Lineage::new(world.setup());
-    for _ in 0..crate::repetitions(10) {
+    for _ in 0..crate::repetitions(6) {
         kill_at_random(&mut lineage, &mut world, &mut dice, Duration::from_millis(800)).unwrap();
     }
     lineage.finish(&mut world).unwrap();

@@ -25,6 +25,15 @@ mod simulation;
 
 use millpond_test_support::{repetitions, seed};
 
+/// Returns a quarter of the controls, from a place that the seed chooses. From `DEPTH=4` on, returns all.
+fn some_of<T>(controls: impl IntoIterator<Item = T>) -> Vec<T> {
+    let mut controls = Vec::from_iter(controls);
+    let count = controls.len();
+    controls.rotate_left((seed() % count as u64) as usize);
+    controls.truncate(repetitions(count.div_ceil(4) as u32) as usize);
+    controls
+}
+
 /// Not a test: the program of the processes that the tests start and kill.
 #[test]
 #[ignore = "the program of a process that other tests start"]

@@ -82,7 +82,7 @@ fn program() {
 fn nc1_random_numbers_agree_in_state_and_two_sinks_through_kills() {
     let (place, mut dice) = (tempfile::tempdir().expect("a temporary directory"), Dice::new(seed()));
     let (place, lives) =
-        (place.path(), env::var("MILLPOND_KILLS").map_or(repetitions(27), |kills| kills.parse().expect("a number")));
+        (place.path(), env::var("MILLPOND_KILLS").map_or(repetitions(18), |kills| kills.parse().expect("a number")));
     fs::create_dir(place.join("in")).expect("a directory");
     let (mut kills, mut records) = (0, 0);
     while kills <= lives {

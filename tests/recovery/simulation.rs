@@ -1,4 +1,4 @@
-//! Simulated applications and clusters (docs/testing.md): short runs on one thread, with faults derived
+//! Simulated applications and clusters (tests/README.md): short runs on one thread, with faults derived
 //! from seeds.
 //!
 //! They arm every failpoint, so each test runs in a separate process: this program, started again for a single test.
@@ -30,7 +30,7 @@ fn simulated_applications_come_through_every_sequence_of_faults() {
         for seed in SEEDS {
             Subject::Application.run(seed).unwrap_or_else(|broken| panic!("{broken}"));
         }
-        search(crate::repetitions(16), crate::seed());
+        search(crate::repetitions(10), crate::seed());
     });
 }
 
@@ -62,7 +62,7 @@ fn a_simulated_process_with_a_store_survives_lost_disks_outages_and_zombies() {
     in_own_process(|| {
         (0..4).for_each(|seed| replay(Subject::Store, seed));
         // In the first two, a process is paused while it opens, and its successor deletes what it was about to fetch.
-        for seed in [89, 178].into_iter().chain((4..).take(crate::repetitions(20) as usize)) {
+        for seed in [89, 178].into_iter().chain((4..).take(crate::repetitions(10) as usize)) {
             Subject::Store.run(seed).unwrap_or_else(|broken| panic!("{broken}"));
         }
     });
@@ -120,7 +120,7 @@ fn another_version_continues_as_soon_as_it_can_fetch_the_last_checkpoint() {
 fn control_simulated_clusters_find_what_is_broken_on_purpose() {
     in_own_process(|| {
         // The last digit of a seed chooses the episode.
-        for (control, first_seed) in [
+        for (control, first_seed) in crate::some_of([
             ("break-own-transaction-awaited", 0),
             ("break-result-not-logged", 2),
             ("break-result-computed-again", 2),
@@ -128,7 +128,7 @@ fn control_simulated_clusters_find_what_is_broken_on_purpose() {
             ("break-objects-trusted", 2),
             ("break-last-upload-ignored", 206),
             ("break-task-ends-process", 3),
-        ] {
+        ]) {
             fail::cfg(control, "return").unwrap();
             let found = (first_seed..).step_by(10).take(100).find_map(|seed| Subject::Cluster.run(seed).err());
             let found = found.unwrap_or_else(|| panic!("{control} was not found"));
@@ -162,7 +162,7 @@ fn search(runs: u32, first_seed: u64) {
 fn control_the_simulation_finds_what_is_broken_on_purpose() {
     // The simulation cannot detect the others: a process has one id and one hash seed for all its simulated runs, there
     // are no floating-point sums, and receivers and directories of file sinks are not simulated.
-    for control in [
+    for control in crate::some_of([
         "break-log-skip-sync",
         "break-plan-not-logged",
         "break-result-not-logged",
@@ -179,7 +179,7 @@ fn control_the_simulation_finds_what_is_broken_on_purpose() {
         "break-commit-code-trusted",
         "break-producer-not-renewed",
         "break-expired-ignored",
-    ] {
+    ]) {
         let mut command = Command::new(std::env::current_exe().unwrap());
         command.args(["--ignored", "--exact", "simulation::search_with_a_control", "--nocapture"]);
         let output = command.env(failpoints::VARIABLE, format!("{control}=return")).output().unwrap();

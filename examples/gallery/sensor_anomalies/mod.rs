@@ -60,7 +60,6 @@ enum Anomaly {
 /// Reads `readings`. Writes `anomalies`.
 pub fn pipeline(graph: &Graph, io: &Io) {
     let readings = graph.source("readings", io.source::<Reading>("readings", input::reading));
-    // ANCHOR: trees
     let trees = HalfSpaceTrees::new([CELSIUS, WATTS]).height(6).window(50);
     let scored = readings
         .clone()
@@ -71,7 +70,6 @@ pub fn pipeline(graph: &Graph, io: &Io) {
     let unusual = scored.clone().filter_map(|(sensor, Reading { celsius, watts, at_ms, .. }, score)| {
         (score > UNUSUAL).then_some((sensor, Anomaly::Unusual { celsius, watts, at_ms }))
     });
-    // ANCHOR_END: trees
     let anomalies = readings
         // The timers must also fire if all sensors fall silent.
         .event_time(

@@ -34,7 +34,6 @@ struct Post {
 /// The hashtags and the authors of a window. Its size is bounded, however many there are.
 type Summary = (HeavyHitters, Distinct);
 
-// ANCHOR: pipeline
 /// Reads `posts`. Writes `trends`.
 pub fn pipeline(graph: &Graph, io: &Io) {
     let trends = graph
@@ -52,7 +51,6 @@ pub fn pipeline(graph: &Graph, io: &Io) {
     keep_newest(trends.clone().map(|trends| json!(trends)), "recent-trends", 200);
     trends.sink("trends", io.sink("trends"));
 }
-// ANCHOR_END: pipeline
 
 fn add((mut counts, mut authors): Summary, (tags, author): (BTreeSet<String>, String)) -> Summary {
     tags.into_iter().for_each(|tag| counts.add(tag));

@@ -28,7 +28,7 @@ fn the_window_equals_the_built_in_one_also_after_crashes() {
 }
 
 #[test]
-fn an_error_of_the_function_stops_the_context_and_names_the_window() {
+fn an_error_of_the_function_stops_the_context_and_names_its_place() {
     let mut pond = TestPond::new(|graph| {
         let numbers = graph.source("numbers", FileSource::directory("numbers").json::<u8>());
         let sums = numbers.try_reduce_by_window("sum", |a, b| a.checked_add(b).ok_or("the sum overflows"), seconds(2));
@@ -37,7 +37,7 @@ fn an_error_of_the_function_stops_the_context_and_names_the_window() {
     });
     pond.feed("numbers", ["200"]).tick();
     let error = pond.feed("numbers", ["100"]).try_tick().expect_err("200 + 100 is no u8").to_string();
-    assert!(error.contains("sum.batches.try_map_partitions") && error.contains("the sum overflows"), "{error}");
+    assert!(error.contains("try_map_partitions at src/lib.rs:") && error.contains("the sum overflows"), "{error}");
     assert_eq!(pond.output("sums"), [200]);
 }
 

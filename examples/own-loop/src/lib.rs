@@ -1,4 +1,4 @@
-//! The records and options that both programs of `docs/from-your-own-loop.md` share.
+//! The records and options that both programs of `docs/from/your-own-loop.md` share.
 
 use serde::{Deserialize, Serialize};
 

@@ -37,7 +37,7 @@ fn the_loop_fails_three_of_five_faults_and_millpond_none() -> Result<()> {
 
 #[test]
 fn the_page_shows_these_results() {
-    let page = include_str!("../../../docs/from-your-own-loop.md").replace("**", "");
+    let page = include_str!("../../../docs/from/your-own-loop.md").replace("**", "");
     for (name, _, balances) in FAULTS {
         let row = format!("| {name} | {balances:?} | {CORRECT:?} |").replace(['[', ']'], "");
         assert!(page.contains(&row), "the page lacks the row {row}");

@@ -85,7 +85,9 @@ fn h1_a_reader_waits_for_an_open_transaction_instead_of_stopping_short() {
         reading.join().unwrap().unwrap()
     });
     assert_eq!(values(&read), ["open", "behind it"]);
-    assert!(broker.open_transactions().unwrap().iter().all(|found| found.transactional_id != id));
+    // The coordinator notes the end after it has written the markers.
+    let has_ended = || broker.open_transactions().unwrap().iter().all(|found| found.transactional_id != id);
+    millpond_chaos::wait_until(MINUTE / 6, "the end of the commit", || Ok(has_ended().then_some(()))).unwrap();
 }
 
 #[test]

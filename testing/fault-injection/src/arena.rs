@@ -237,6 +237,10 @@ pub fn points_of(setup: &Setup) -> Vec<Point> {
         // These pipelines have no state.
         points.retain(|point| !point.name.starts_with("state-"));
     }
+    if sums_batches {
+        // Its log has only plans, which take hundreds of batches to fill a segment.
+        points.retain(|point| !point.name.starts_with("log-segment-"));
+    }
     if needs_broker(pipeline) {
         points.extend(points::KAFKA_SINK);
     }

@@ -1,7 +1,7 @@
 //! Determines the outcome of a start with a changed program, from the documented rules alone and without using engine
 //! code. The simulation and the chaos suite compute this before they start the program, and then compare.
 //!
-//! The rules (docs/how-to/change-a-program.md; the builder's documentation):
+//! The rules (docs/run/change-a-program.md; the builder's documentation):
 //!
 //! - Stop gracefully, change the program and start it. A new sink begins at the checkpoint, a new operator with empty
 //!   state.

@@ -265,6 +265,16 @@ fn other_steps_around_a_shuffle_are_refused_while_records_wait_in_it() {
 }
 
 #[test]
+fn other_steps_are_refused_while_records_wait_for_a_task_that_has_never_run() {
+    let (app, old): (_, Program) = (Application::new(2), |pairs| pairs.gather("all"));
+    let second = app.start(1..2, old, NO_CALLS);
+    app.write(1);
+    until("the clicks of task 1", || !app.output("read").is_empty());
+    second.stop_gracefully().unwrap();
+    app.assert_refuses(|pairs| pairs.filter(|_| true).gather("all"), NO_CALLS, "records wait in it for task 0");
+}
+
+#[test]
 fn a_process_does_not_join_a_living_member_with_an_older_protocol() {
     let app = Application::new(2);
     let members = app.storage.tasks.members(&app.id).unwrap();

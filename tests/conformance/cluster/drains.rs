@@ -45,6 +45,16 @@ fn a_filter_can_be_added_between_update_state_by_key_and_a_gather() {
 }
 
 #[test]
+fn a_shuffle_can_be_removed_after_the_drain_that_its_refusal_names() {
+    let (old, new): (Program, Program) = (|pairs| pairs.shuffle("spread"), |pairs| pairs);
+    let app = Application::stopped(old);
+    app.assert_refuses(new, NO_CALLS, "deploy the former program with .draining()");
+    drain(&app, old, || app.output("out").len() == app.output("read").len());
+    let _process = app.start(0..2, new, NO_CALLS);
+    until("all clicks", || app.output("out").len() as u64 == 2 * KEYS);
+}
+
+#[test]
 fn a_result_over_all_tasks_lacks_no_task_after_a_drain() {
     fn keys(counts: Pairs<'_>) -> Pairs<'_> {
         counts.map(|_| (0, 1)).gather("all").reduce_by_key(|a, b| a + b)

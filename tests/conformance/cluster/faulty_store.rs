@@ -4,7 +4,6 @@ use std::ops::Range;
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, mpsc};
-use std::time::Duration;
 
 use millpond::{Error, ErrorKind, Result};
 use millpond_connector::files::{FileReader, FileStore, FileWriter, MemoryFiles, StoredFile};
@@ -17,8 +16,14 @@ pub(crate) struct Objects {
     pub(crate) files: MemoryFiles,
     pub(crate) is_away: Arc<AtomicBool>,
     pub(crate) denies_deletes: Arc<AtomicBool>,
-    /// Makes the next read send its path, and wait until that object is deleted.
-    pub(crate) slow_read: Arc<Mutex<Option<mpsc::Sender<PathBuf>>>>,
+    /// Holds up the next read.
+    pub(crate) slow_read: Arc<Mutex<Option<SlowRead>>>,
+}
+
+/// The read sends its path, and waits for a message.
+pub(crate) struct SlowRead {
+    pub(crate) begun: mpsc::Sender<PathBuf>,
+    pub(crate) resumed: mpsc::Receiver<()>,
 }
 
 impl Objects {
@@ -43,13 +48,9 @@ impl FileStore for Objects {
     fn open(&self, path: &Path, range: Range<u64>) -> Result<Option<Box<dyn FileReader>>> {
         self.check()?;
         let slow_read = self.slow_read.lock().expect("nobody panicked").take();
-        if let Some(begun) = slow_read {
+        if let Some(SlowRead { begun, resumed }) = slow_read {
             begun.send(path.to_owned()).expect("the test waits");
-            let since = std::time::Instant::now();
-            while self.files.open(path, range.clone())?.is_some() {
-                assert!(since.elapsed() < LIMIT, "{path:?} was not deleted");
-                std::thread::sleep(Duration::from_millis(5));
-            }
+            resumed.recv_timeout(LIMIT).expect("the test lets the read go on");
         }
         self.files.open(path, range)
     }

@@ -84,8 +84,8 @@ fn an_owner_that_was_replaced_serves_no_old_balance() {
             Ok((running.state::<u64, u64>("balances")?, running, place))
         };
         let (old, first, _place) = start(&[100]).unwrap();
-        await_silence(&storage);
         until("the first payment", || old.get(&7).unwrap() == Some(100));
+        await_silence(&storage);
         let before = records(&storage);
         std::thread::sleep(milliseconds(if is_served { 2100 } else { 0 }));
         assert_eq!((old.get(&7).unwrap(), records(&storage)), (Some(100), before), "a renewal writes nothing");

@@ -14,8 +14,8 @@ use millpond::{BatchTime, Builder, ErrorKind, Graph, Result, Running, StreamingC
 use millpond_connector::cluster::{ClusterStorage, MemoryTasks, Task, Tasks};
 use millpond_connector::files::FileStore;
 
-use super::faulty_store::Objects;
-use crate::support::{Bench, LIMIT, queue_of, source, words};
+use super::faulty_store::{Objects, SlowRead};
+use crate::support::{Bench, LIMIT, queue_of, source, until, words};
 use millpond::extend::OneTask;
 
 /// Machines that share a task log and an object store.
@@ -115,13 +115,14 @@ impl Machines {
         self.bench.tick(running);
     }
 
-    fn records(&self) -> usize {
-        let mut records = 0;
-        let counted = self.log.log(&Task::only(APPLICATION)).read(&mut |_, _| {
-            records += 1;
+    /// Returns the positions of the records that the task log still has.
+    fn positions(&self) -> Vec<u64> {
+        let mut positions = Vec::new();
+        let read = self.log.log(&Task::only(APPLICATION)).read(&mut |position, _| {
+            positions.push(position);
             Ok(())
         });
-        counted.map(|()| records).expect("the log is read")
+        read.map(|()| positions).expect("the log is read")
     }
 }
 
@@ -157,8 +158,9 @@ fn cl6_a_checkpoint_that_is_deleted_during_the_fetch_gives_way_to_a_newer_one() 
     let replaced = machines.start("one");
     machines.ticks(&replaced, 2);
     machines.await_upload(&replaced);
-    let (begun, reading) = mpsc::channel();
-    let slow = Objects { slow_read: Arc::new(Mutex::new(Some(begun))), ..machines.objects.clone() };
+    let ((begun, reading), (resume, resumed)) = (mpsc::channel(), mpsc::channel());
+    let slow_read = Arc::new(Mutex::new(Some(SlowRead { begun, resumed })));
+    let slow = Objects { slow_read, ..machines.objects.clone() };
     let storage = ClusterStorage::new(machines.log.clone(), slow).of_task(APPLICATION, 0);
     let fetched = std::thread::scope(|scope| {
         let fetching = scope.spawn(|| machines.alone("two").one_task(storage).open(machines.pipeline()));
@@ -166,10 +168,35 @@ fn cl6_a_checkpoint_that_is_deleted_during_the_fetch_gives_way_to_a_newer_one() 
         while machines.objects.open(&path, 0..1).expect("it answers").is_some() && !fetching.is_finished() {
             machines.bench.tick(&replaced);
         }
+        // Further uploads could make the copy too old again, which is the next test.
+        replaced.stop().expect("it stops");
+        resume.send(()).expect("the read waits");
         fetching.join().expect("no panic").expect("it opens")
     });
-    replaced.stop().expect("it stops");
     let running = fetched.start().expect("it starts");
+    machines.ticks(&running, 2);
+    let batches = running.progress().committed.as_ms() / 1000;
+    running.stop().expect("it stops");
+    machines.check(batches);
+}
+
+#[test]
+fn cl6_a_copy_that_the_owner_has_outrun_is_refused_and_fetched_again() {
+    let machines = Machines::new();
+    let replaced = machines.start("one");
+    machines.ticks(&replaced, 2);
+    machines.await_upload(&replaced);
+    let fetched = machines.builder("two").open(machines.pipeline()).expect("it opens");
+    machines.ticks(&replaced, 2);
+    let needed = machines.positions().pop();
+    until("the deletion of results", || {
+        machines.bench.tick(&replaced);
+        machines.positions().first() > needed.as_ref()
+    });
+    replaced.stop().expect("it stops");
+    let error = fetched.start().expect_err("it is refused");
+    assert_eq!(error.kind(), ErrorKind::Retry, "{error}");
+    let running = machines.start("two");
     machines.ticks(&running, 2);
     let batches = running.progress().committed.as_ms() / 1000;
     running.stop().expect("it stops");
@@ -345,8 +372,8 @@ fn old_checkpoints_and_plans_are_deleted() {
     }
     // Two checkpoints are kept, with the plans since the older one, and one more may be on its way.
     let since = std::time::Instant::now();
-    while machines.records() > 20 {
-        assert!(since.elapsed() < LIMIT, "{} records", machines.records());
+    while machines.positions().len() > 20 {
+        assert!(since.elapsed() < LIMIT, "{} records", machines.positions().len());
         machines.bench.tick(&running);
     }
     let checkpoints = machines.objects.files.list(&mut |path| path.extension().is_none_or(|end| end != "checkpoint"));

@@ -104,8 +104,8 @@ fn a_follower_that_fails_just_when_it_should_take_over_starts_again_and_its_proc
     await_shares(&[&one], &[1]);
     let (lines, sink, calls, (tell, told)) = (words.lines.clone(), out.clone(), AtomicU64::new(0), mpsc::channel());
     let context = single(&words, MemberSettings { followers: 1, ..member("two") }).open(move |graph| {
-        // The first call checks the pipeline, and the second opens the follower.
-        if calls.fetch_add(1, Ordering::Relaxed) == 1 {
+        // Other threads call this too, to check the pipeline and to probe its sinks.
+        if std::thread::current().name() == Some("words-task-0") && calls.fetch_add(1, Ordering::Relaxed) == 0 {
             let (fail, failure) = mpsc::channel();
             tell.send(fail).expect("the test waits");
             return Err(failure.recv_timeout(LIMIT).expect("an error"));
@@ -277,6 +277,7 @@ fn one_console_shows_the_cluster_and_each_task_of_the_process() {
     until("the moves", || {
         one.status().moves.iter().filter(|moved| (&*moved.from, &*moved.to) == ("one", "two")).count() >= 2
     });
+    one.await_ready(LIMIT).expect("it is ready");
     assert_eq!(["/", "/livez", "/readyz", "/tasks/2/", "/tasks/1/"].map(|path| get(path).0), [200, 200, 200, 200, 404]);
     assert!(get("/tasks/2/status").1.contains("words-2"));
     let metrics = get("/metrics").1;

@@ -118,8 +118,8 @@ fn without_speculation_a_slow_task_is_waited_for() {
         Ok(())
     });
     bench.clock.advance(Duration::from_secs(1));
-    let committed = running.await_committed(millpond::BatchTime::from_ms(1000), Duration::from_millis(300));
-    assert!(committed.is_err() && hangs.hung.load(Ordering::SeqCst));
+    until("the task that hangs", || hangs.hung.load(Ordering::SeqCst));
+    assert!(running.await_committed(millpond::BatchTime::from_ms(1000), Duration::from_millis(300)).is_err());
     drop(release);
     running.await_committed(millpond::BatchTime::from_ms(1000), LIMIT).expect("the batch commits");
     assert_eq!(bench.outputs::<i64>("out", 1), [(0..8).collect::<Vec<i64>>()]);

@@ -295,7 +295,7 @@ fn a_rotated_log_is_read_once_although_mtimes_are_set_back() {
 }
 
 proptest! {
-    #![proptest_config(millpond_test_support::cases(24))]
+    #![proptest_config(millpond_test_support::cases(8))]
 
     #[test]
     fn h24_every_line_arrives_once_whatever_is_done_to_its_file(

@@ -125,10 +125,11 @@ fn j7_a_receiver_that_ignores_the_stop_is_named_within_the_limit() {
             let _ = held.recv();
         },
     ));
-    let running = start(&bench, Duration::from_secs(2), source);
+    // The last batch and its checkpoint get a quarter of this time.
+    let running = start(&bench, Duration::from_secs(12), source);
     let began = Instant::now();
     let error = running.stop_gracefully().expect_err("it did not stop");
-    assert!(began.elapsed() < Duration::from_secs(4), "{:?}", began.elapsed());
+    assert!(began.elapsed() < Duration::from_secs(14), "{:?}", began.elapsed());
     assert!(error.to_string().contains("source `in`") && error.to_string().contains("asked to stop"), "{error}");
     // What it had stored was processed anyway, and the context has ended.
     assert_eq!(committed(&bench), [7]);

@@ -89,7 +89,7 @@ fn j9_a_function_that_panics_is_retried_then_stops_the_context_and_runs_again_af
     let error = failure(&bench, &running);
     let text = error.to_string();
     assert_eq!(error.kind(), ErrorKind::Program, "{text}");
-    for part in ["error in map task", "in.map", "2000 ms", "tried 3 times"] {
+    for part in ["error in map task", "map at context/lifecycle.rs:", "2000 ms", "tried 3 times"] {
         assert!(text.contains(part), "{part} in: {text}");
     }
     assert_eq!(calls.load(Ordering::Relaxed), 3);

@@ -1,6 +1,6 @@
 //! Reading the state of a running context.
 
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex, OnceLock};
 use std::task::{Context, Poll, Waker};
 use std::time::{Duration, Instant};
@@ -215,7 +215,7 @@ fn a_question_outlives_a_recovery_and_answers_never_go_back() {
             });
             Ok(())
         });
-        let is_over = AtomicBool::new(false);
+        let (is_over, readers) = (AtomicBool::new(false), AtomicUsize::new(0));
         std::thread::scope(|threads| {
             for _ in 0..3 {
                 threads.spawn(|| {
@@ -230,10 +230,11 @@ fn a_question_outlives_a_recovery_and_answers_never_go_back() {
                         // Each batch adds 1.
                         assert_eq!(found[0].unwrap_or(0) as u64, batch / 1000);
                         (last, answers) = (batch, answers + 1);
+                        readers.fetch_add(usize::from(answers == 1), Ordering::SeqCst);
                     }
-                    assert!(answers > 0);
                 });
             }
+            until("an answer for each reader", || readers.load(Ordering::SeqCst) == 3);
             for batch in 0..20 {
                 fails.store(batch % 2 == 1, Ordering::SeqCst);
                 bench.tick(&running);

@@ -34,7 +34,7 @@ fn h17_a_description_that_has_changed_while_batches_are_to_be_replayed_is_named(
 }
 
 #[test]
-fn an_error_in_a_named_stream_shows_its_name() {
+fn an_error_in_a_transform_shows_where_that_was_called() {
     let bench = Bench::new();
     let queue = queue_of(words("a"));
     let running = bench.start(|graph| {
@@ -45,7 +45,7 @@ fn an_error_in_a_named_stream_shows_its_name() {
     });
     bench.clock.advance(seconds(1));
     let error = running.await_committed(BatchTime::from_ms(1000), LIMIT).expect_err("`a` is no number").to_string();
-    assert!(error.contains("parsed.transform.try_map"), "{error}");
+    assert!(error.contains("transform at graph/own_operators.rs:") && error.contains(".try_map`"), "{error}");
 }
 
 #[test]
@@ -84,6 +84,6 @@ fn a_function_of_a_partition_can_fail() {
     bench.tick(&running);
     bench.clock.advance(seconds(1));
     let error = running.await_committed(BatchTime::from_ms(2000), LIMIT).expect_err("`x` is no number").to_string();
-    assert!(error.contains("in.try_map_partitions") && error.contains("invalid digit"), "{error}");
+    assert!(error.contains("try_map_partitions at graph/") && error.contains("invalid digit"), "{error}");
     assert_eq!(bench.outputs::<u64>("out", 2), [vec![1, 2], vec![]]);
 }

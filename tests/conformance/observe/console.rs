@@ -70,7 +70,10 @@ fn the_console_shows_the_pipeline_and_names_a_slow_operator() {
         status_when(address, "working", |status| status["batches"].as_array().is_some_and(|all| all.len() > 2));
     let names: Vec<&str> =
         status["stages"].as_array().expect("stages").iter().filter_map(|stage| stage["name"].as_str()).collect();
-    assert_eq!(names, ["words", "counts", "out"]);
+    assert!(
+        matches!(names[..], ["words", map, "counts", "out"] if map.starts_with("map at observe/console.rs:")),
+        "{names:?}"
+    );
     assert_eq!(get(address, "/readyz"), (200, "ok".into()));
     let metrics = get(address, "/metrics").1;
     assert!(metrics.contains("millpond_records_total{application=\"watched\",source=\"words\"}"), "{metrics}");
@@ -101,4 +104,42 @@ fn a_console_that_others_can_reach_needs_a_token() {
     let error = context.and_then(StreamingContext::start).expect_err("it is refused");
     assert_eq!(error.kind(), ErrorKind::Configuration);
     assert!(error.to_string().contains("console_token"), "{error}");
+}
+
+#[test]
+fn each_step_has_its_totals_also_around_unions_joins_and_functions_of_batches() {
+    let directory = tempfile::tempdir().expect("a directory");
+    let (numbers, names) = (Queue::new(), Queue::new());
+    numbers.push(Vec::from_iter(0..10_u8));
+    names.push(vec![(2_u8, Some('b')), (4, Some('d')), (5, Some('e'))]);
+    let builder = StreamingContext::builder("totals").directory(directory.path()).batch_interval(milliseconds(20));
+    let context = builder.console("127.0.0.1:0").open(|graph| {
+        let table = graph.source("rows", QueueSource::one_at_a_time(&names).replayable()).to_table("names");
+        let numbers = graph.source("numbers", QueueSource::one_at_a_time(&numbers).replayable());
+        let even = numbers.clone().filter_map(|n| (n % 2 == 0).then_some((n, ())));
+        let small = numbers.clone().flat_map(|n| (n < 3).then_some((n, ())));
+        numbers
+            .clone()
+            .drop_duplicates("seen", |n| n % 4, milliseconds(60_000))
+            .sink("firsts", Collection::new().sink());
+        let never = numbers.filter(|_| false).map(|n| (n, ()));
+        even.clone().map(|pair| pair).join(small.union(never)).for_each_rdd(|rdd, _| Ok(rdd.count().map(drop)?));
+        even.join_table(&table).sink("out", Collection::new().sink());
+        Ok(())
+    });
+    let running = context.and_then(StreamingContext::start).expect("it starts");
+    let totals = || {
+        let status = status_when(running.console_address().expect("a console"), "there", |_| true);
+        let each = status["stages"].as_array().expect("stages").iter().map(|stage| {
+            let kind = stage["name"].as_str().and_then(|name| name.split(' ').next()).unwrap_or_default();
+            format!("{kind} {} {}", stage["records_in"], stage["records_out"])
+        });
+        Vec::from_iter(each).join(", ")
+    };
+    let expected = "rows null 3, names 3 null, numbers null 10, filter_map 10 5, flat_map 10 3, seen 10 4, firsts 4 null, \
+                    filter 10 0, map 0 0, map 5 5, join 8 2, for_each_rdd 2 null, join_table 5 2, out 2 null";
+    let deadline = Instant::now() + LIMIT;
+    while totals() != expected {
+        assert!(Instant::now() < deadline, "{}", totals());
+    }
 }

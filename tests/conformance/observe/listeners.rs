@@ -158,7 +158,8 @@ fn r3_output_operations_have_the_numbers_of_their_registration() {
         assert_eq!(completed.collect::<Vec<_>>(), [0, 1, 2]);
         let batch = running.batches().batch(time(second)).expect("kept");
         let names: Vec<_> = batch.output_operations.iter().map(|operation| &*operation.name).collect();
-        assert_eq!(names, ["first", "in.for_each_rdd", "third"]);
+        let is_the_function = |name: &str| name.starts_with("for_each_rdd at observe/listeners.rs:");
+        assert!(matches!(&names[..], [a, b, c] if *a == "first" && is_the_function(b) && *c == "third"), "{names:?}");
     }
 }
 
@@ -189,7 +190,10 @@ fn r4_a_failed_output_operation_is_in_the_info_of_its_batch() {
     assert_eq!(failed.time, time(2));
     let reasons = failed.failure_reasons();
     assert_eq!(reasons.keys().copied().collect::<Vec<_>>(), [1]);
-    assert!(reasons[&1].contains("two is too many") && reasons[&1].starts_with("operator `in.map`"), "{reasons:?}");
+    assert!(
+        reasons[&1].contains("two is too many") && reasons[&1].starts_with("operator `map at observe/listeners.rs:"),
+        "{reasons:?}"
+    );
     assert_eq!(&*failed.output_operations[1].name, "broken");
     assert!(failed.failure.as_deref().is_some_and(|reason| reason.contains("two is too many")), "{failed:?}");
     assert_eq!(running.batches().counts().failed, 1);
@@ -289,6 +293,7 @@ fn a_listener_that_panics_or_hangs_harms_no_batch_and_no_other_listener() {
         [time(1), time(2), time(3)]
     );
     assert_eq!(bench.outputs::<i64>("out", 3), [[1], [2], [3]]);
+    until("three panics", || panics.load(Ordering::Relaxed) >= 3);
     running.stop().expect("it stops although a listener hangs");
     assert_eq!(panics.load(Ordering::Relaxed), 3);
     assert!(running.add_listener(OnCompleted(|_: &BatchInfo| ())).is_err());

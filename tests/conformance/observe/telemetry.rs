@@ -1,9 +1,8 @@
-//! Checks metrics and spans against docs/metrics.md. Uses a separate process, because the subscriber is global.
+//! Checks metrics and spans against docs/reference/metrics.md. Uses a separate process, because the subscriber is global.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex};
-use std::time::Duration;
 
 use millpond::event::Watermarks;
 use millpond::rate::{Backpressure, PidSettings};
@@ -127,7 +126,7 @@ impl Source for Stuck {
 
 /// Returns the kind and the label of each metric in the table of the operators' manual.
 fn documented() -> BTreeMap<String, (String, String)> {
-    let text = include_str!("../../../docs/metrics.md");
+    let text = include_str!("../../../docs/reference/metrics.md");
     let table = text.split("| metric | kind | label | meaning |").nth(1).expect("the table").lines().skip(2);
     let rows = table.take_while(|line| line.starts_with('|')).map(|line| {
         let cells: Vec<&str> = line.trim_matches('|').split('|').map(|cell| cell.trim().trim_matches('`')).collect();
@@ -160,7 +159,7 @@ fn compare_with_the_manual() {
     let place = tempfile::tempdir().expect("a place");
     let (queue, collection) = (queue_of(Vec::<Vec<i64>>::new()), millpond_testkit::Collection::new());
     let clicks = queue_of(vec![vec![1000_u64]]);
-    let (panics, hangs) = (AtomicBool::new(false), AtomicBool::new(false));
+    let (panics, attempts) = (AtomicBool::new(false), AtomicU64::new(0));
     let running = StreamingContext::builder("telemetry")
         .directory(place.path().join("pond"))
         .batch_interval(milliseconds(20))
@@ -186,7 +185,9 @@ fn compare_with_the_manual() {
             let numbers = graph.source("numbers", source(&queue).partitions(8)).map(move |n| {
                 match n {
                     1 => assert!(panics.swap(true, Ordering::Relaxed), "fails once"),
-                    2 if !hangs.swap(true, Ordering::Relaxed) => std::thread::sleep(Duration::from_millis(1500)),
+                    2 if attempts.fetch_add(1, Ordering::Relaxed) == 0 => {
+                        until("a second attempt", || attempts.load(Ordering::Relaxed) > 1);
+                    }
                     3 => panic!("fails always"),
                     _ => {}
                 }

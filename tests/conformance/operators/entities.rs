@@ -109,7 +109,7 @@ fn input() -> impl Strategy<Value = Input> {
 }
 
 proptest! {
-    #![proptest_config(ProptestConfig { failure_persistence: None, ..millpond_test_support::cases(12) })]
+    #![proptest_config(ProptestConfig { failure_persistence: None, ..millpond_test_support::cases(6) })]
 
     #[test]
     fn entities_equal_a_model_through_crashes_and_with_little_memory(

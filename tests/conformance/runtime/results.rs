@@ -1,4 +1,4 @@
-//! What is committed is not computed again: the hard cases of results in docs/cases.md.
+//! What is committed is not computed again: the hard cases of results in tests/CASES.md.
 
 use std::collections::BTreeMap;
 use std::hash::{BuildHasher, RandomState};

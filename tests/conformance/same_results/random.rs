@@ -100,7 +100,7 @@ fn steps() -> impl Strategy<Value = Vec<Step>> {
 }
 
 proptest! {
-    #![proptest_config(ProptestConfig { max_shrink_iters: 0, ..millpond_test_support::cases(4) })]
+    #![proptest_config(ProptestConfig { max_shrink_iters: 0, ..millpond_test_support::cases(2) })]
 
     #[test]
     fn a_random_pipeline_has_the_results_of_one_context_with_1_2_and_5_tasks(

@@ -200,6 +200,6 @@ fn only_an_inner_join_counts_the_records_without_a_row() {
     until("the count", || {
         let page = running.prometheus();
         let series = Vec::from_iter(page.lines().filter(|line| line.starts_with("millpond_unmatched_records_total")));
-        matches!(series[..], [only] if only.ends_with("operator=\"inner.join_table\"} 4"))
+        matches!(series[..], [only] if only.contains("operator=\"join_table at same_results/tables.rs:") && only.ends_with("} 4"))
     });
 }

@@ -63,7 +63,10 @@ fn the_record_that_an_error_names_is_skipped_once_and_a_seek_reads_it_again() {
             .give(pond(&bench))
             .unwrap()
     };
-    assert_has(&run(4).unwrap_err(), &["operator `in.map", "partition a, offset 2: panicked"]);
+    assert_has(
+        &run(4).unwrap_err(),
+        &["operator `map_values at service/on_call.rs:", "partition a, offset 2: panicked"],
+    );
     for _ in 0..2 {
         Order::Skip { source: "in".into(), record: "a@2".into() }.give(pond(&bench)).unwrap();
     }

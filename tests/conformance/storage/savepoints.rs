@@ -158,3 +158,23 @@ fn h25_what_is_no_whole_savepoint_is_refused_with_what_it_is() {
     let said = begin(&target);
     assert!(said.contains("not whole"), "{said}");
 }
+
+#[test]
+fn h25_a_directory_that_has_never_run_does_not_hide_another_savepoint() {
+    let bench = Bench::new();
+    let (queue, collection) = (queue_of(words("a | a,b | a")), Collection::new());
+    let older = saved(&bench, &queue);
+    words("b").into_iter().for_each(|batch| queue.push(batch));
+    let running =
+        every_batch(bench.builder()).open(count(&queue, &bench.collection)).expect("opened").start().expect("started");
+    bench.tick(&running);
+    running.stop_gracefully().expect("stopped");
+    let newer = bench.directory.path().join("newer");
+    savepoint(&bench.directory.path().join("pond"), &newer).expect("a savepoint");
+
+    let open = |savepoint| other(&bench, "other", savepoint).open(count(&queue, &collection)).map(drop);
+    open(&newer).expect("opened");
+    let refusal = open(&older).expect_err("the directory has the newer state").to_string();
+    assert!(refusal.contains("not from the savepoint in") && refusal.contains("Move it away"), "{refusal}");
+    open(&newer).expect("opened");
+}

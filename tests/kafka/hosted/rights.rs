@@ -35,7 +35,7 @@ struct Right {
 
 /// Returns the rights for a cluster of several tasks, or else for a single process.
 fn documented(is_cluster: bool) -> Vec<Right> {
-    let page = include_str!("../../../docs/connectors/kafka-hosted.md").lines();
+    let page = include_str!("../../../docs/connect/kafka.md").lines();
     let rows =
         page.skip_while(|line| !line.starts_with("| when | resource")).skip(2).take_while(|line| !line.is_empty());
     let rights = rows.flat_map(|row| {

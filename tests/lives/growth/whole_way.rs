@@ -329,3 +329,9 @@ fn a_random_pipeline_that_grows_has_the_results_of_one_undisturbed_process() {
 fn calls_that_stay_open_while_an_application_grows_keep_their_ids_and_have_one_outcome() {
     grow(&mut Dice::new(seed()), true);
 }
+
+/// With this seed, the inbox of a gather has its records in one row, and no ledger.
+#[test]
+fn records_that_a_rescale_has_left_in_an_inbox_are_drained_before_a_single_task_continues() {
+    grow(&mut Dice::new(2_815_517_052_475_536_744), false);
+}

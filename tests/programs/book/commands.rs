@@ -137,6 +137,11 @@ fn the_commands_of_the_book_exist() {
 }
 
 #[test]
+fn the_reference_follows_from_the_code() {
+    output("python3", &["-B", "scripts/book/reference", "--check", &millpond().to_string_lossy()]).unwrap();
+}
+
+#[test]
 fn a_misspelled_word_in_a_command_is_reported() {
     // Each command is correct without the `~`.
     for command in [

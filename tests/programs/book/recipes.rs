@@ -27,14 +27,14 @@ macro_rules! recipes {
 }
 
 recipes! {
-    each_step_of_the_tutorial_shows_what_it_says: "tutorial.md",
-    a_deployed_service_gets_ready_and_refuses_a_second_process: "how-to/deploy.md",
-    a_watched_service_serves_its_metrics: "how-to/watch.md",
-    tuning_finds_the_slow_operator: "how-to/tune.md",
-    a_changed_program_keeps_its_state: "how-to/change-a-program.md",
-    a_savepoint_replaces_a_lost_directory: "how-to/back-up.md",
-    malformed_records_become_dead_letters: "how-to/malformed-records.md",
-    personal_data_is_removed_and_erased: "how-to/personal-data.md",
+    each_step_of_the_tutorial_shows_what_it_says: "start/tutorial.md",
+    a_deployed_service_gets_ready_and_refuses_a_second_process: "run/deploy.md",
+    a_watched_service_serves_its_metrics: "run/watch.md",
+    tuning_finds_the_slow_operator: "run/tune.md",
+    a_changed_program_keeps_its_state: "run/change-a-program.md",
+    a_savepoint_replaces_a_lost_directory: "run/back-up.md",
+    malformed_records_become_dead_letters: "write/bad-records.md",
+    personal_data_is_removed_and_erased: "run/personal-data.md",
 }
 
 /// Bash in a temporary directory. Dropping it kills everything that it has started.
@@ -98,7 +98,7 @@ impl Drop for Shell {
 
 fn follow(blocks: &[Block]) {
     let mut shell = Shell::start();
-    for block in blocks_of("setup.md").iter().filter(|block| block.kind == "sh") {
+    for block in blocks_of("start/install.md").iter().filter(|block| block.kind == "sh") {
         shell.run(block, "");
     }
     for (at, block) in blocks.iter().enumerate() {

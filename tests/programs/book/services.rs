@@ -15,13 +15,13 @@ use crate::program::{Program, until};
 
 /// The pages that have a test below.
 pub(super) const PAGES: [&str; 7] = [
-    "settings.md",
-    "cluster.md",
-    "from-flink.md",
-    "operators/rdd.md",
-    "connectors/postgres.md",
-    "connectors/object-stores.md",
-    "connectors/receivers.md",
+    "reference/settings.md",
+    "run/clusters.md",
+    "from/flink.md",
+    "write/operators.md",
+    "connect/postgres.md",
+    "connect/object-stores.md",
+    "connect/pushes.md",
 ];
 
 /// Starts the program of a page in a new directory, with one file in `in`.
@@ -79,7 +79,7 @@ fn finish(mut program: Program, has_result: impl Fn() -> bool) {
 
 #[test]
 fn the_program_with_the_usual_settings_copies_a_topic() {
-    let (_place, program) = start_with_kafka("settings.md", "");
+    let (_place, program) = start_with_kafka("reference/settings.md", "");
     finish(program, || values("copy").len() == 2000);
 }
 
@@ -87,7 +87,7 @@ fn the_program_with_the_usual_settings_copies_a_topic() {
 fn the_program_for_a_cluster_counts_the_words_of_all_partitions_on_four_processes() {
     let (id, store) = (unique_name("book"), TempDir::new().unwrap());
     let shared = format!("word-count={id}\ns3://state={}", store.path().display());
-    let mut processes = [(); 4].map(|()| start_with_kafka("cluster.md", &shared));
+    let mut processes = [(); 4].map(|()| start_with_kafka("run/clusters.md", &shared));
     let cluster = millpond::Cluster::on(KafkaBroker::shared().bootstrap_servers());
     until("tasks in each process", || {
         processes.iter_mut().for_each(|(_, program)| program.assert_running());
@@ -107,19 +107,19 @@ fn the_program_for_a_cluster_counts_the_words_of_all_partitions_on_four_processe
 
 #[test]
 fn the_program_from_flink_flags_the_stolen_card() {
-    let (_place, program) = start_with_kafka("from-flink.md", "");
+    let (_place, program) = start_with_kafka("from/flink.md", "");
     finish(program, || values("alerts") == ["stolen"]);
 }
 
 #[test]
 fn the_program_that_reads_ranges_goes_live_afterwards() {
-    let (place, program) = start_with_kafka("operators/rdd.md", "");
+    let (place, program) = start_with_kafka("write/operators.md", "");
     finish(program, || place.path().join("lengths.pond/note").exists());
 }
 
 #[test]
 fn the_program_for_postgres_fills_the_table_of_its_page() {
-    let (page, server) = ("connectors/postgres.md", PostgresServer::shared());
+    let (page, server) = ("connect/postgres.md", PostgresServer::shared());
     let (database, blocks) = (server.create_database().unwrap(), blocks_of(page));
     server.query(&database, blocks[0].code.split('"').nth(1).expect("the statement for psql")).unwrap();
     let (_place, program) = start(page, &format!("postgres://localhost/shop={}", server.connection(&database)), &[]);
@@ -136,7 +136,7 @@ fn the_program_for_s3_writes_an_object() {
     server.put(&format!("{bucket}/lines/first"), "rain sun rain\n").unwrap();
     let settings = server.settings().map(|(name, value)| (name.to_uppercase(), value));
     let variables = settings.each_ref().map(|(name, value)| (name.as_str(), value.clone()));
-    let (place, program) = start("connectors/object-stores.md", &format!("s3://shop=s3://{bucket}"), &variables);
+    let (place, program) = start("connect/object-stores.md", &format!("s3://shop=s3://{bucket}"), &variables);
     finish(program, || has_file_with(&place, "rain"));
     let objects = server.list(&bucket, "counts/batches-").unwrap();
     assert!(server.get(&format!("{bucket}/{}", objects[0])).unwrap().unwrap().contains("rain\t2\n"));
@@ -152,6 +152,6 @@ fn the_program_for_http_counts_edits() {
         let events = "data: {\"wiki\":\"enwiki\"}\n\n".repeat(2);
         write!(client, "HTTP/1.1 200 OK\r\ncontent-type: text/event-stream\r\nconnection: close\r\n\r\n{events}")
     });
-    let (place, program) = start("connectors/receivers.md", &replacement, &[]);
+    let (place, program) = start("connect/pushes.md", &replacement, &[]);
     finish(program, || has_file_with(&place, "enwiki\t2"));
 }

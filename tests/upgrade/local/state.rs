@@ -109,15 +109,26 @@ impl Program {
     fn finish(self, next: u64) -> Results {
         self.run(next..=9);
         let count = (9, format!("accumulator {}", self.running.accumulators()["accumulator"]));
+        // The last two records are ahead of the clock, and close all windows once it has reached them.
+        (10..=20).for_each(|batch| self.commit(batch));
         self.running.stop().expect("it stops");
         let mut results = Results::new();
         for (batch, line) in committed(&self.output).into_iter().chain([count]) {
             let (name, result) = line.split_once(' ').expect("a name and a result");
             results.entry(name.to_owned()).or_default().push((batch, result.to_owned()));
         }
-        results.values_mut().for_each(|lines| lines.sort());
-        results
+        with_one_end(results)
     }
+}
+
+/// Puts what the last two records have closed into one batch, and leaves out what other operators do meanwhile.
+fn with_one_end(mut results: Results) -> Results {
+    for (name, lines) in &mut results {
+        lines.iter_mut().filter(|_| name.starts_with("event::")).for_each(|line| line.0 = line.0.min(8));
+        lines.retain(|line| line.0 <= 9);
+        lines.sort();
+    }
+    results
 }
 
 fn time(batch: u64) -> BatchTime {
@@ -229,7 +240,8 @@ fn correct(released: &mut Results, directory: &Path, last: u64, is_replanned: bo
 
 fn resume(fixture: &Fixture, backend: StateBackend, saved: Saved) {
     let json = fs::read(fixture.path("expected.json")).expect("the results of the release");
-    let (uses, mut expected): (Vec<String>, Results) = serde_json::from_slice(&json).expect("JSON");
+    let (uses, expected): (Vec<String>, Results) = serde_json::from_slice(&json).expect("JSON");
+    let mut expected = with_one_end(expected);
     let directory = fixture.path(if saved == Saved::Savepoint { "savepoint" } else { "pond" });
     let checkpoint = manifest(&directory);
     assert_eq!((checkpoint.backend(), checkpoint.is_incremental()), (Some(backend), saved == Saved::Incremental));

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::fmt::Write as _;
 use std::hash::{BuildHasher, RandomState};
-use std::net::{SocketAddr, TcpListener};
+use std::net::{SocketAddr, TcpListener, UdpSocket};
 use std::path::Path;
 
 use super::{Error, ErrorKind, Result};
@@ -30,7 +30,11 @@ impl Ports {
             let random = RandomState::new().hash_one(try_number);
             let port = (LOWEST + random % (HIGHEST - LOWEST)) as u16;
             // Listeners stay open until all ports are found, so that the ports differ.
-            if let Ok(listener) = TcpListener::bind(("127.0.0.1", port)) {
+            if let (Ok(claim), Ok(listener)) =
+                (UdpSocket::bind(("127.0.0.1", port)), TcpListener::bind(("127.0.0.1", port)))
+            {
+                // A server may need minutes to listen. The same port of UDP keeps other tests from choosing it, until this process ends.
+                std::mem::forget(claim);
                 found.push((port, listener));
             }
             if let [(clients, _), (controller, _), (behind_proxy, _)] = &found[..] {

@@ -39,7 +39,9 @@ impl KafkaBroker {
             Some(data) => KafkaBroker::attach(Path::new(&data)),
             // Tests write records with old timestamps, which the broker would delete at its next check.
             None => {
-                let started = KafkaBroker::builder().setting("log.retention.ms", "-1").start();
+                let builder = KafkaBroker::builder().setting("log.retention.ms", "-1");
+                // Nobody restarts this broker, and a short session would end whenever the machine stalls.
+                let started = builder.setting("broker.session.timeout.ms", "60000").start();
                 started.map(|broker| KafkaBroker { is_shared: true, ..broker })
             }
         };

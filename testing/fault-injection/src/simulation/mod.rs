@@ -2,7 +2,7 @@
 //! thread, under a virtual clock, with faults derived from a seed. The same seed always replays the same run, so every
 //! finding can be reproduced.
 //!
-//! docs/testing.md describes what is simulated. A run has one application with its directory, input
+//! tests/README.md describes what is simulated. A run has one application with its directory, input
 //! and sinks, and restarts it repeatedly. The process dies, the machine loses power, the disk fails, requests are lost
 //! or delayed, user functions panic and the clock jumps. At the end all faults are removed, and the output must match
 //! the input. `cluster` does the same for several processes.

@@ -1,4 +1,4 @@
-//! The hard cases of event time, docs/cases.md. Tables are written as in `event_cases`.
+//! The hard cases of event time, tests/CASES.md. Tables are written as in `event_cases`.
 
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;

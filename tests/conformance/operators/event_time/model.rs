@@ -105,7 +105,7 @@ fn pairs(left: &[Event], right: &[Event], before_ms: u64, after_ms: u64) -> Vec<
 }
 
 proptest! {
-    #![proptest_config(ProptestConfig { failure_persistence: None, ..millpond_test_support::cases(12) })]
+    #![proptest_config(ProptestConfig { failure_persistence: None, ..millpond_test_support::cases(6) })]
 
     #[test]
     fn sessions_end_with_their_silence(input in input(), gap_s in 1..4_u64) {

@@ -72,6 +72,30 @@ fn et25_a_wrong_clock_in_a_backlog_makes_nothing_late() {
 }
 
 #[test]
+fn et25_a_clock_that_is_minutes_ahead_makes_no_live_record_late() {
+    let now_s = 30 * DAY_S;
+    for (ahead_s, every_s) in [(20, 1), (240, 1), (240, 2), (240, 15)] {
+        let mut pond = backlog(Watermarks::bounded_out_of_orderness(seconds(5)), &["in"]);
+        for number in 0..40 {
+            let at_s = now_s + number * every_s;
+            pond.feed("in", [json(if number == 20 { at_s + ahead_s } else { at_s })]);
+            pause(&mut pond, every_s as usize);
+        }
+        assert_eq!(pond.output("late"), [0_u64; 0], "{ahead_s} s ahead, a record every {every_s} s");
+    }
+}
+
+#[test]
+fn et25_a_time_in_the_near_future_counts_once_the_clock_has_reached_it() {
+    let (now_s, mut pond) = (30 * DAY_S, backlog(Watermarks::bounded_out_of_orderness(seconds(5)), &["in"]));
+    (0..20).chain([70]).for_each(|second| _ = pond.feed("in", [json(now_s + second)]).tick());
+    pause(&mut pond, 40);
+    assert_eq!(pond.output("out"), [0_u64; 0]);
+    pause(&mut pond, 10);
+    assert_eq!(pond.output("out"), [20]);
+}
+
+#[test]
 fn et25_a_real_jump_and_unsorted_input_advance_the_watermark() {
     let feed = |marks, pieces: [Range<u64>; 2]| {
         let mut pond = backlog(marks, &["in"]);

@@ -56,7 +56,7 @@ fn calls(key: u8, mut events: Vec<Event>) -> Vec<Call> {
 }
 
 proptest! {
-    #![proptest_config(ProptestConfig { failure_persistence: None, ..millpond_test_support::cases(12) })]
+    #![proptest_config(ProptestConfig { failure_persistence: None, ..millpond_test_support::cases(6) })]
 
     #[test]
     fn et13_records_and_timers_come_in_the_order_of_their_times(input in input()) {

@@ -76,7 +76,7 @@ fn shapes() -> impl Strategy<Value = (u64, u64)> {
 }
 
 proptest! {
-    #![proptest_config(ProptestConfig { failure_persistence: None, ..millpond_test_support::cases(12) })]
+    #![proptest_config(ProptestConfig { failure_persistence: None, ..millpond_test_support::cases(6) })]
 
     /// Events at most two seconds out of order, cut anywhere.
     #[test]

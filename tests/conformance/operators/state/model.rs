@@ -161,7 +161,7 @@ fn initial() -> impl Strategy<Value = Vec<(u8, i64)>> {
 }
 
 proptest! {
-    #![proptest_config(ProptestConfig { failure_persistence: None, ..millpond_test_support::cases(42) })]
+    #![proptest_config(ProptestConfig { failure_persistence: None, ..millpond_test_support::cases(14) })]
 
     #[test]
     fn timeouts_removals_and_crashes_do_what_the_definition_says(

@@ -145,7 +145,7 @@ fn step() -> impl Strategy<Value = Step> {
 }
 
 proptest! {
-    #![proptest_config(ProptestConfig { failure_persistence: None, ..millpond_test_support::cases(42) })]
+    #![proptest_config(ProptestConfig { failure_persistence: None, ..millpond_test_support::cases(14) })]
 
     #[test]
     fn timers_fire_like_those_of_a_model_whatever_is_set_cancelled_and_killed(

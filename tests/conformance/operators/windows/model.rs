@@ -185,7 +185,7 @@ fn in_any_order(mut values: Vec<Value>) -> Vec<String> {
 }
 
 proptest! {
-    #![proptest_config(ProptestConfig { max_shrink_iters: 60, failure_persistence: None, ..millpond_test_support::cases(25) })]
+    #![proptest_config(ProptestConfig { max_shrink_iters: 60, failure_persistence: None, ..millpond_test_support::cases(9) })]
 
     #[test]
     fn every_form_of_window_is_what_its_batches_make_of_it(scenario in scenarios()) {

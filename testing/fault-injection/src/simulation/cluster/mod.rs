@@ -1,4 +1,4 @@
-//! Simulates the processes of a cluster, with the engine's real code from placement down to checkpoints (docs/testing.md).
+//! Simulates the processes of a cluster, with the engine's real code from placement down to checkpoints (tests/README.md).
 //!
 //! - `stack` and `threads` run the threads of all processes, one at a time
 //! - `broker` and `store` are models of the servers; `client`, `sink` and `source` connect a process to them
