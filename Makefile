@@ -25,6 +25,10 @@ check: ## format, lints, docs, book, dependencies, packages; ONLY=help
 book: setup-docs ## the book, into target/book, and its links; ONLINE=1 also checks those to other sites
 	ONLINE=$(ONLINE) scripts/book/build
 
+reference: setup-docs setup-prebuilt ## write docs/reference from the code
+	$(LINT) $(CARGO) build $(CORE) --bin millpond
+	python3 -B scripts/book/reference "$${CARGO_TARGET_DIR:-target}/debug/millpond"
+
 wheel: setup-prebuilt ## the Python package, into target/wheels; FEATURES=sql adds SQL
 	scripts/wheel --release $(if $(FEATURES),--features $(FEATURES))
 

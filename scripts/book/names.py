@@ -12,8 +12,8 @@ from pathlib import Path
 RELEASED = Path(__file__).with_name("released-names.txt")
 RUST_ITEM = re.compile(r"^ *pub (?:const |async )?(?:fn|struct|enum|trait|type|const) (\w+)", re.MULTILINE)
 RUST_TRAIT = re.compile(r"^pub trait .*?^}", re.MULTILINE | re.DOTALL)
-# Pages for contributors name private code too.
-INTERNAL = ("decisions", "design.md", "formats", "testing.md", "cases.md", "upgrading.md")
+# These pages also name private and removed code.
+INTERNAL = ("design.md", "run/upgrade.md")
 
 
 def sources(tree: Path, pattern: str) -> Iterator[str]:

@@ -28,7 +28,7 @@ macos: setup-macos ## compile the build without C for macOS; links and runs noth
 	RUSTC="$$(scripts/macos-rustc)" cargo check --locked --target aarch64-apple-darwin --target-dir "$${CARGO_TARGET_DIR:-target}/macos" \
 		-p millpond -p millpond-cli --no-default-features --features millpond/console
 
-first-build: setup-build+conda ## link a prebuilt RocksDB in a new project as docs/setup.md says, and restart its program
+first-build: setup-build+conda ## link a prebuilt RocksDB in a new project as docs/start/install.md says, and restart its program
 	scripts/test-first-build
 
 pip-install: setup-prebuilt ## `pip install` from the git URL of this commit; ARGS="--config-settings profile=dev"

@@ -15,7 +15,6 @@ PAGES = ("tests/programs", "workspace/doc")
 READ_BY = {
     "*.md": PAGES,
     "docs/*": PAGES,
-    "docs/python*": ("python/",),
     "ops/*": ("tests/operations",),
     "scripts/testing/*": ("scripts/",),
     "scripts/tests/*": ("scripts/",),
