@@ -335,3 +335,9 @@ fn calls_that_stay_open_while_an_application_grows_keep_their_ids_and_have_one_o
 fn records_that_a_rescale_has_left_in_an_inbox_are_drained_before_a_single_task_continues() {
     grow(&mut Dice::new(2_815_517_052_475_536_744), false);
 }
+
+/// With this seed, the single task stops before it has planned a record of its receiver's topic.
+#[test]
+fn a_receiver_that_still_has_its_positions_from_before_the_cluster_is_rescaled() {
+    grow(&mut Dice::new(2_826_002_752_901_395_550), false);
+}

@@ -54,12 +54,13 @@ impl<R: Receiver, T: Send + 'static> Relayed for ReceiverSource<R, T> {
     fn start_through(&mut self, relay: &dyn Relay, start: SourceStart) -> Result<()> {
         let (mut writer, mut stored) = relay.exclusive_writer(&start.application)?;
         if let Some(inherited) = start.positions.as_deref().filter(|_| stored.is_empty()) {
-            stored = match inherited {
-                [former] if former.partition == FORMER => {
-                    relay.exclusive_writer(&String::from_utf8_lossy(&former.position))?.1
-                }
-                own => positions::encode(&Vec::from_iter(Positions::of_plan(own).iter())),
-            };
+            let (former, own): (Vec<_>, Vec<_>) = inherited.iter().cloned().partition(|one| one.partition == FORMER);
+            if let Some(former) = former.first() {
+                stored = relay.exclusive_writer(&String::from_utf8_lossy(&former.position))?.1;
+            }
+            if stored.is_empty() {
+                stored = positions::encode(&Vec::from_iter(Positions::of_plan(&own).iter()));
+            }
             // The next plan has only the positions of the topic.
             writer.write(&[], &stored)?;
         }
@@ -190,10 +191,11 @@ impl<T, R> Through<T, R> {
         }
     }
 
-    /// Takes the positions out of a start that are meant for the receiver: its own from the time without a topic, or [`FORMER`].
+    /// Takes the positions out of a start that are meant for the receiver: its own from the time without a topic, and [`FORMER`].
     fn inherited(&self, start: &mut SourceStart) -> Option<Vec<PartitionPosition>> {
         let former = start.positions.as_mut()?.pop_if(|last| last.partition == FORMER);
-        former.map(|former| vec![former]).or_else(|| start.positions.take_if(|all| !self.relay.has_positions(all)))
+        let own = start.positions.take_if(|all| !self.relay.has_positions(all));
+        (own.is_some() || former.is_some()).then(|| own.into_iter().flatten().chain(former).collect())
     }
 
     /// Refuses to continue the positions of another topic.
@@ -265,9 +267,15 @@ impl<T: Send + 'static, R: 'static> Source for Through<T, R> {
     }
 
     fn inherit(&self, former: FormerPositions<'_>) -> Result<Vec<PartitionPosition>> {
-        let first = former.first().filter(|_| self.receiver().is_some());
-        let first = first.map(|(task, _)| PartitionPosition { partition: FORMER.into(), position: task.id().into() });
-        Ok(self.reader().inherit(former)?.into_iter().chain(first).collect())
+        // Until its first plan of the topic, a task has the positions from the time without one.
+        let (relayed, earlier): (Vec<_>, Vec<_>) =
+            former.iter().cloned().partition(|(_, positions)| self.relay.has_positions(positions));
+        let mut positions = self.reader().inherit(&relayed)?;
+        if let Some((first, _)) = former.first().filter(|_| self.receiver().is_some()) {
+            positions.extend(earlier.iter().flat_map(|(_, own)| *own).filter(|one| !one.is_answer()).cloned());
+            positions.push(PartitionPosition { partition: FORMER.into(), position: first.id().into() });
+        }
+        Ok(positions)
     }
 
     fn start(&mut self, mut start: SourceStart) -> Result<()> {
