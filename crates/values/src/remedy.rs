@@ -45,6 +45,7 @@ pub const FOR_EACH: Term = Term("for_each_rdd", "for_each_batch");
 pub const KEEP_RECORDS: Term = Term(".keep_records_in_log()", "keep_records_in_log=True");
 pub const LOCAL_TIMESTAMP: Term =
     Term("make the column a local timestamp", "make the column a \"local_timestamp\" in column_types");
+pub const DRAINING: Term = Term(".draining()", "draining=True");
 pub const OBJECT_SINK: Term = Term("ObjectSink::text", "FileSink");
 pub const ON_THE_BUILDER: Term = Term("on the builder", "on the StreamingContext");
 pub const OWN_TOPIC_SETTING: Term = Term("own_topic_setting()", "own_topic_settings=");

@@ -22,10 +22,8 @@ use crate::storage::record::{TaskHistory, TaskRecord};
 use millpond_connector::cluster::{ClusterStorage, Shuffled, TaskStorage};
 use millpond_connector::controls;
 use millpond_connector::error::{Error, ErrorKind, Result};
-use millpond_connector::remedy::{ON_THE_BUILDER, Term};
+use millpond_connector::remedy::{DRAINING, ON_THE_BUILDER, Term};
 use millpond_connector::source::PartitionPosition;
-
-const DRAINING: Term = Term(".draining()", "draining=True");
 
 /// Calls `open` with the shuffles of the stored views, and the first names of renamed ones. Only the task's checkpoint has them, so that
 /// can take three calls. `earlier` is what a rescale knows beforehand.

@@ -20,7 +20,7 @@ use millpond_connector::cluster::{Shuffled, Task, TaskStorage};
 use millpond_connector::codec;
 use millpond_connector::error::{Error, Result};
 use millpond_connector::guard::{self, Place};
-use millpond_connector::remedy::Term;
+use millpond_connector::remedy::DRAINING;
 use millpond_connector::source::BlockId;
 use millpond_connector::time::BatchTime;
 
@@ -287,10 +287,9 @@ pub(super) fn check_in_flight(
     for inbox in parts.shuffles.inboxes.iter().filter(|_| program.merges_all()) {
         if has_records(inbox)? {
             return Err(Error::configuration(format!(
-                "records wait in shuffle `{}`, and a single task has no shuffles. Run the old application with {} until they are through, \
+                "records wait in shuffle `{}`, and a single task has no shuffles. Run the old application with {DRAINING} until they are through, \
                  and stop it again. Or choose two tasks, with another id and directory; one process can run both",
-                inbox.shuffle,
-                Term(".draining()", "draining=True")
+                inbox.shuffle
             )));
         }
     }
@@ -298,10 +297,9 @@ pub(super) fn check_in_flight(
         if has_records(inbox)? {
             return Err(Error::configuration(format!(
                 "the steps before or after shuffle `{}` have changed, but records of the old application wait in it, and could get a step \
-                 twice or not at all. Run the old application with {} until they are through, and stop it again; or accept that for this \
+                 twice or not at all. Run the old application with {DRAINING} until they are through, and stop it again; or accept that for this \
                  start: accept_changed_program()",
-                inbox.shuffle,
-                Term(".draining()", "draining=True")
+                inbox.shuffle
             )));
         }
     }
