@@ -193,8 +193,9 @@ impl Output {
         if last >= visible.end {
             return Err(format!("{answer:?} is ahead: readers see {}, its output ends at {last}", visible.end));
         }
-        // With counts that are those of the output, which never fall, this holds for each count too.
-        if answer.batch < *known {
+        // With counts that are those of the output, which never fall, this holds for each count too. Batches without any record
+        // leave no trace for the next process.
+        if self.batches.range(..=*known).next_back().is_some_and(|(batch, _)| answer.batch < *batch) {
             return Err(format!("{answer:?} goes back: batch {known} had been in an answer before"));
         }
         let seen = self.batches.values().rfind(|(last, _)| *last < visible.start).map_or(0, |(_, commits)| *commits);

@@ -101,7 +101,8 @@ pub struct AsOf<T> {
 }
 
 impl<T> AsOf<T> {
-    /// Returns the newest batch that the content includes.
+    /// Returns the newest batch that the content includes. After a restart, the same content can have an earlier batch, if nothing has
+    /// happened in those between.
     pub fn batch(&self) -> BatchTime {
         self.batch
     }
