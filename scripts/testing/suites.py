@@ -126,13 +126,18 @@ class Lanes:
         return outcome
 
     def finish(self) -> list[Outcome]:
+        """Waits for all jobs. After a signal, it reports those that had ended, and exits."""
         try:
             # The list grows meanwhile: a build adds its tests before it ends.
             return [future.result() for future in self.futures]
+        except KeyboardInterrupt:
+            ended = [future.result() for future in self.futures if future.done()]
         finally:
             self.cancelled.set()
             for lane in self.lanes.values():
                 lane.shutdown(cancel_futures=True)
+        print_failures(ended)
+        sys.exit("test: interrupted")
 
 
 def queue(lanes: Lanes, built: str, memory: str) -> None:
@@ -156,13 +161,17 @@ def queue(lanes: Lanes, built: str, memory: str) -> None:
         package(path)
 
 
-def report(outcomes: list[Outcome], seconds: float) -> bool:
-    """Prints the failures last, because often only the end of the output is kept. Returns whether all is well."""
-    failures = [outcome for outcome in outcomes if outcome.problem]
-    for outcome in failures:
+def print_failures(outcomes: list[Outcome]) -> None:
+    for outcome in (each for each in outcomes if each.problem):
         lines = [line[:1000] for line in outcome.output.splitlines() if not re.match(r'{"reason"|.* \.\.\. ok$', line)]
         earlier = [line for line in lines[:-80] if re.search(r"^---- |SEED=|panicked at", line)]
-        print(f"\n=== {outcome.job.name}: {outcome.problem}", *earlier, *lines[-80:], sep="\n")
+        print(f"\n=== {outcome.job.name}: {outcome.problem}", *earlier, *lines[-80:], sep="\n", flush=True)
+
+
+def report(outcomes: list[Outcome], seconds: float) -> bool:
+    """Prints the failures last, because often only the end of the output is kept. Returns whether all is well."""
+    print_failures(outcomes)
+    failures = [outcome for outcome in outcomes if outcome.problem]
     passed = sum(outcome.count("passed") for outcome in outcomes)
     print(f"\n{len(outcomes)} jobs took {seconds:.0f} s. Their output is in {LOGS}")
     print(f"{passed} passed, {sum(outcome.count('failed') or 1 for outcome in failures)} failed")

@@ -6,6 +6,7 @@ import subprocess
 import sys
 from pathlib import Path
 from threading import Event
+from unittest.mock import Mock
 
 import pytest
 
@@ -57,6 +58,16 @@ def test_the_tests_of_a_late_build_run_or_the_run_fails(tmp_path, records, build
     outcomes = lanes.finish()
     assert sorted(outcome.job.name for outcome in outcomes) == jobs
     assert suites.report(outcomes, 0) == (build == "true")
+
+
+def test_an_interrupted_run_shows_what_had_failed(tmp_path, records, capsys):
+    lanes = suites.Lanes(("",), records)
+    lanes.test(Job("a/bad", ["sh", "-c", "echo 2 is not 3; exit 1"], tmp_path))
+    lanes.test(Job("a/endless", ["sh", "-c", "sleep 1000"], tmp_path))
+    lanes.futures[1].result = Mock(side_effect=KeyboardInterrupt)
+    with pytest.raises(SystemExit, match="interrupted"):
+        lanes.finish()
+    assert capsys.readouterr().out.endswith("=== a/bad: its exit status is 1\n2 is not 3\n")
 
 
 def test_failed_jobs_are_repeated_with_the_tests_of_a_failed_build_and_all_times_are_kept(tmp_path, records):
