@@ -119,7 +119,8 @@ CASES = [
 ]
 
 
-@pytest.mark.filterwarnings("error")
+# The garbage of earlier tests can be collected at any time.
+@pytest.mark.filterwarnings("error", "ignore::ResourceWarning")
 @pytest.mark.parametrize("case", CASES, ids=lambda case: str(case[0]))
 def test_an_annotation_is_obeyed(pond, case):
     annotation, document, value, *misfits = case

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::io::{BufRead, BufReader, Read, Write};
 use std::net::TcpListener;
 use std::process::Command;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU32, Ordering};
 use std::sync::{Arc, Mutex, RwLock};
 use std::time::{Duration, SystemTime};
 
@@ -79,6 +79,8 @@ fn by_time(events: &[Event], length_ms: i64) -> BTreeMap<(String, i64), Vec<&Eve
 struct Clients {
     url: RwLock<String>,
     is_done: AtomicBool,
+    /// The number of answered commands.
+    answers: AtomicU32,
     /// The requests that a running service has not answered with success.
     refusals: Mutex<Vec<String>>,
 }
@@ -86,18 +88,28 @@ struct Clients {
 impl Clients {
     /// Repeats a request until a process has answered it.
     fn send(&self, path: &str, body: Option<&Value>) -> Value {
+        let agent = ureq::Agent::config_builder().http_status_as_error(false).build().new_agent();
         let attempt = || {
             let url = format!("{}{path}", self.url.read().unwrap());
             let answer = match body {
-                Some(body) => ureq::post(&url).content_type("application/json").send(body.to_string()),
-                None => ureq::get(&url).call(),
+                Some(body) => agent.post(&url).content_type("application/json").send(body.to_string()),
+                None => agent.get(&url).call(),
             };
-            if let Err(ureq::Error::StatusCode(status)) = &answer {
-                self.refusals.lock().unwrap().push(format!("{status} for {path}"));
+            match answer.and_then(|mut answer| Ok((answer.status(), answer.body_mut().read_to_string()?))) {
+                Ok((status, text)) if status.is_success() => return Ok(serde_json::from_str(&text).ok()),
+                Ok((status, text)) => self.refusals.lock().unwrap().push(format!("{status} for {path}: {text}")),
+                Err(_) => {}
             }
-            Ok(answer.ok().and_then(|mut answer| serde_json::from_str(&answer.body_mut().read_to_string().ok()?).ok()))
+            Ok(None)
         };
         wait_until(LIMIT, path, attempt).unwrap()
+    }
+
+    /// Waits until so many commands that are sent from now on have their answers.
+    fn await_answers(&self, count: u32) -> Result<()> {
+        // One is on its way.
+        let goal = self.answers.load(Ordering::Relaxed) + 1 + count;
+        wait_until(LIMIT, "answers", || Ok((self.answers.load(Ordering::Relaxed) >= goal).then_some(())))
     }
 
     fn rounds(&self, pause_ms: u64) -> impl Iterator<Item = u64> {
@@ -131,8 +143,8 @@ impl Clients {
         events
     }
 
-    /// Checks each answer against a list of grants. Returns their times.
-    fn spend(&self) -> Vec<i64> {
+    /// Checks each answer against a list of grants.
+    fn spend(&self) {
         let (mut grants, mut dice) = (Vec::<(i64, Decimal)>::new(), Dice::new(2));
         let ask = |key| {
             let (is_top_up, expires_ms) = (dice.below(5) == 0, now_ms() + 1000 + dice.below(14_000) as i64);
@@ -153,9 +165,9 @@ impl Clients {
                 (&json!(is_granted), balance(&grants)),
                 "{reply}"
             );
-            at_ms
+            self.answers.fetch_add(1, Ordering::Relaxed);
         };
-        self.rounds(100).map(ask).collect()
+        self.rounds(400).for_each(ask);
     }
 }
 
@@ -232,10 +244,10 @@ fn the_service_equals_a_model_through_kills_and_answers_without_postgres() -> Re
         Ok(process)
     };
     let mut process = start()?;
-    let (events, answers, outage) = std::thread::scope(|scope| -> Result<_> {
+    let events = std::thread::scope(|scope| -> Result<_> {
         let load = Load(&clients);
         let users = [Some((producer, &*topic)), None].map(|kafka| scope.spawn(|| clients.use_product(kafka, zero_ms)));
-        let answers = scope.spawn(|| clients.spend());
+        scope.spawn(|| clients.spend());
         let mut kill_after = |seconds: u64, downtime: u64| -> Result<()> {
             assert_eq!(process.ends_within(Duration::from_secs(seconds))?, None, "{}", process.said());
             process.kill()?;
@@ -243,15 +255,17 @@ fn the_service_equals_a_model_through_kills_and_answers_without_postgres() -> Re
             process = start()?;
             Ok(())
         };
-        kill_after(5, 0)?;
+        // The first answer follows the load of the catalogue.
+        clients.await_answers(5)?;
+        kill_after(2, 0)?;
         sql("update prices set unit_price = 0.0211 where meter = 'tokens'")?;
         kill_after(3, 13)?;
         postgres.kill();
-        let away_ms = now_ms();
-        kill_after(25, 0)?;
-        let restarted_ms = now_ms();
-        std::thread::sleep(Duration::from_secs(35));
-        let outage = [away_ms..restarted_ms, restarted_ms..now_ms()];
+        clients.await_answers(10)?;
+        kill_after(20, 0)?;
+        clients.await_answers(10)?;
+        std::thread::sleep(Duration::from_secs(30));
+        clients.await_answers(1)?;
         postgres.restart()?;
         sql(
             "insert into meters values ('gigabytes', 'call', 'gb', 'sum'); insert into prices values ('pro', 'gigabytes', 0.09)",
@@ -260,12 +274,9 @@ fn the_service_equals_a_model_through_kills_and_answers_without_postgres() -> Re
         sql("delete from customers where id = 'annabel'")?;
         kill_after(3, 0)?;
         drop(load);
-        Ok((users.map(|user| user.join().unwrap()).concat(), answers.join().unwrap(), outage))
+        Ok(users.map(|user| user.join().unwrap()).concat())
     })?;
     assert_eq!(*clients.refusals.lock().unwrap(), [""; 0]);
-    for part in outage {
-        assert!(answers.iter().filter(|at_ms| part.contains(at_ms)).count() >= 10, "too few answers in {part:?}");
-    }
 
     let (periods, minutes) = (by_time(&events, PERIOD_MS), by_time(&events, 60_000));
     let of_period = |(key, events): (&(String, i64), &Vec<&Event>)| {

@@ -361,6 +361,7 @@ fn a_removed_key_leaves_the_logs_the_shuffle_the_store_and_every_machine_of_a_cl
         two.await_tasks(1, LIMIT).unwrap();
         lines.write(annabels().map(|name| format!("-{name}")));
         until("the removal", || receipts() == 32);
+        until("logs without the name", || !is_in_logs());
         until("a cluster without the name", || shop.with(NAME).is_empty() && !is_in_logs());
         assert!(shop.with("customer Annabel Quix299").iter().any(|path| path.starts_with("store/")));
         [one, two].iter().for_each(|process| process.stop().unwrap());

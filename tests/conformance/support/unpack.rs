@@ -9,7 +9,7 @@ const FOOTER_BYTES: usize = 53;
 const TRAILER_BYTES: usize = 5;
 
 pub(crate) fn has_plainly(content: &[u8], text: &str) -> bool {
-    content.windows(text.len()).any(|bytes| bytes == text.as_bytes())
+    memchr::memmem::find(content, text.as_bytes()).is_some()
 }
 
 /// Returns whether a file has the text, as it is or in any block of a table.

@@ -21,6 +21,8 @@ fn rows_come_first_and_then_committed_changes_with_deletes_that_carry_only_the_k
 
     shop.sql("CREATE TABLE other AS SELECT generate_series(1, 1000)");
     let end = shop.sql("SELECT pg_current_wal_lsn()");
+    // The slot follows at once when the log has grown by a whole file.
+    shop.sql("SELECT pg_switch_wal(); INSERT INTO other VALUES (0); SELECT pg_switch_wal()");
     until("the slot of an idle table to follow the log", || {
         shop.of_slot(&format!("confirmed_flush_lsn >= '{end}'")) == "t"
     });

@@ -11,14 +11,15 @@ fn keys(numbers: impl IntoIterator<Item = u64>) -> Vec<KeyBytes> {
     numbers.into_iter().map(|number| KeyBytes::encode(&number).unwrap()).collect()
 }
 
-/// Sets each key to `value`, or removes it.
+/// Sets each key to `value`, or removes it, in one task for each partition.
 fn set(operator: &Operator<u64>, options: &StoreOptions, keys: &[KeyBytes], value: Option<u64>) {
-    for key in keys {
-        let hash = hash::key_hash(key.as_bytes());
-        let mut partition = operator.partition(hash::partition_of(hash, options.shards, options.partitions));
-        let slot = partition.slot(hash, key.as_bytes());
+    for number in 0..options.partitions {
+        let mut partition = operator.partition(number);
+        let hashed = keys.iter().map(|key| (hash::key_hash(key.as_bytes()), key.as_bytes()));
+        let own = hashed.filter(|(hash, _)| hash::partition_of(*hash, options.shards, options.partitions) == number);
+        let slots = Vec::from_iter(own.map(|(hash, key)| partition.slot(hash, key)));
         partition.load_misses().unwrap();
-        partition.put(slot, value);
+        slots.into_iter().for_each(|slot| partition.put(slot, value));
         partition.commit_task().unwrap();
     }
 }
