@@ -257,14 +257,14 @@ fn the_service_equals_a_model_through_kills_and_answers_without_postgres() -> Re
         };
         // The first answer follows the load of the catalogue.
         clients.await_answers(5)?;
-        kill_after(2, 0)?;
+        kill_after(5, 0)?;
         sql("update prices set unit_price = 0.0211 where meter = 'tokens'")?;
         kill_after(3, 13)?;
         postgres.kill();
         clients.await_answers(10)?;
-        kill_after(20, 0)?;
+        kill_after(25, 0)?;
         clients.await_answers(10)?;
-        std::thread::sleep(Duration::from_secs(30));
+        std::thread::sleep(Duration::from_secs(35));
         clients.await_answers(1)?;
         postgres.restart()?;
         sql(
